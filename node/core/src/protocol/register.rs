@@ -162,8 +162,8 @@ pub enum RegisterPiece {
 /// What one node does with a register for another one.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(array)]
-pub struct Errand {
-    /// By which the other finds it in the register: itself, and this errand.
+pub struct ForwardedTask {
+    /// By which its owner finds it in the register: the owner, and this task.
     #[n(0)]
     pub mark: (u64, u64),
     /// It is done by no higher ballot than one of this time. From then on the other may do it itself.
@@ -227,8 +227,8 @@ pub enum RegisterBody {
     Copied(#[n(0)] Vec<RegisterEntry>, #[n(1)] Ballot, #[n(2)] bool),
     /// To a voter through which others write too: do this.
     #[n(12)]
-    Ask(#[n(0)] Place, #[n(1)] Errand),
-    /// To `Ask`: what came of each act. Nothing if it was too late; this node does none if it is `Refused`.
+    Forward(#[n(0)] Place, #[n(1)] ForwardedTask),
+    /// To `Forward`: what came of each act, or nothing if the task was not done. `Refused`: this node does none.
     #[n(13)]
     Answered(#[n(0)] Vec<Result<RegisterPiece, String>>),
 }

@@ -1,7 +1,7 @@
 //! What instances asked for, and wait for: each operation is one or several tasks on registers.
 
 use super::draft::{Act, Piece, Result, Work};
-use super::errands::Errands;
+use super::forwarding::Forwards;
 use crate::io::CommandId;
 use crate::register::{ANSWER_BYTES_MAX, KEYS_AT_ONCE_MAX, StoreOperation, StoreOutcome};
 use orbweave_model::{Mono, NodeId};
@@ -32,7 +32,7 @@ pub(super) enum Asker {
     Peer(NodeId, u64),
 }
 
-/// An errand of another node, and what came of each of its acts.
+/// A task that another node forwarded, and what came of each of its acts.
 type Done = ((NodeId, u64), Vec<Result<Piece>>);
 
 #[derive(Debug)]
@@ -50,8 +50,8 @@ pub(super) struct Commands {
     waiting: BTreeMap<CommandId, Command>,
     deadlines: BTreeSet<(Mono, CommandId)>,
     answers: Vec<(CommandId, Result<StoreOutcome>)>,
-    pub errands: Errands,
-    /// What came of these. Nothing, if they were not done.
+    pub forwards: Forwards,
+    /// What came of these; nothing of one that was not done.
     done: Vec<Done>,
 }
 
@@ -118,7 +118,7 @@ impl Commands {
     pub fn wants(&self, task: &Task) -> bool {
         match task.asker {
             Asker::Command(command, _) => self.is_open(command),
-            Asker::Peer(node, round) => self.errands.is_open((node, round)),
+            Asker::Peer(node, round) => self.forwards.is_open((node, round)),
         }
     }
 
@@ -151,7 +151,7 @@ impl Commands {
                 let result = results.pop().unwrap_or_else(|| Err(UNKNOWN.to_owned()));
                 self.finish_part(command, index, result);
             }
-            Asker::Peer(node, round) if self.errands.end((node, round)) => {
+            Asker::Peer(node, round) if self.forwards.end((node, round)) => {
                 self.done.push(((node, round), results));
             }
             Asker::Peer(..) => {}
@@ -182,7 +182,7 @@ impl Commands {
 
     /// Answers those whose time is over.
     pub fn expire(&mut self, now: Mono) {
-        self.errands.expire(now);
+        self.forwards.expire(now);
         while let Some((deadline, id)) = self.deadlines.first().copied()
             && deadline <= now
         {

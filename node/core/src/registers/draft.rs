@@ -4,7 +4,7 @@ mod object;
 
 use super::replica::ENTRY_BYTES;
 use super::view::Terms;
-use crate::register::{Ballot, Content, Errand, KEY_BYTES_MAX, VALUE_BYTES_MAX, WRITERS_MAX};
+use crate::register::{Ballot, Content, ForwardedTask, KEY_BYTES_MAX, VALUE_BYTES_MAX, WRITERS_MAX};
 use minicbor::bytes::ByteVec;
 use orbweave_model::Wall;
 
@@ -16,7 +16,7 @@ pub(super) enum Work {
     /// Part of an operation of this node.
     Own(Act),
     /// For another node.
-    For(Errand),
+    Forwarded(ForwardedTask),
 }
 
 pub(super) type Result<T> = std::result::Result<T, String>;
@@ -31,7 +31,7 @@ pub(super) struct Draft<'a> {
     /// What its store holds, with this register as it was.
     bytes: u64,
     wall: Wall,
-    /// Of the errands that are done.
+    /// Of the forwarded tasks that are done.
     marks: Vec<(u64, u64)>,
 }
 
@@ -74,14 +74,23 @@ impl<'a> Draft<'a> {
         Ok(())
     }
 
-    /// Does a task by this ballot. What comes of each act; nothing if it is too late for that ballot.
+    /// Does a task by this ballot. What comes of each act. A forwarded one is done whole or not at all, since its mark
+    /// says no more than that: nothing comes of one that is too late for the ballot, or of which an act fails.
     pub fn take(&mut self, work: &Work, ballot: Ballot) -> Vec<Result<Piece>> {
         match work {
             Work::Own(act) => vec![self.act(act)],
-            Work::For(errand) if ballot.0 > errand.until || self.is_outdated(errand.mark) => Vec::new(),
-            Work::For(errand) => {
-                self.marks.push(errand.mark);
-                errand.acts.iter().map(|act| self.act(act)).collect()
+            Work::Forwarded(forwarded) if ballot.0 > forwarded.until || self.is_outdated(forwarded.mark) => {
+                Vec::new()
+            }
+            Work::Forwarded(forwarded) => {
+                let before = (self.content.value.clone(), self.content.expires, self.is_changed);
+                let results: Vec<_> = forwarded.acts.iter().map(|act| self.act(act)).collect();
+                if results.iter().any(Result::is_err) {
+                    (self.content.value, self.content.expires, self.is_changed) = before;
+                    return Vec::new();
+                }
+                self.marks.push(forwarded.mark);
+                results
             }
         }
     }
@@ -144,4 +153,25 @@ impl<'a> Draft<'a> {
 /// A number is stored as its digits; what is not there counts as 0.
 fn number(value: Option<&Vec<u8>>) -> Option<i64> {
     value.map_or(Some(0), |digits| std::str::from_utf8(digits).ok()?.parse().ok())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// What the owner of a forwarded write concludes from its mark alone must be true.
+    #[test]
+    fn a_forwarded_write_that_fails_leaves_no_mark_and_nothing_of_itself() {
+        let (terms, wall) = (Terms { bytes_max: 1_000, lifetime: None }, Wall(1));
+        let mut draft = Draft::new(&Content::default(), "a", (terms, 0), wall);
+        let set = |value: &[u8]| Act::Set(Some(value.to_vec().into()));
+        let forwarded = |number, acts| Work::Forwarded(ForwardedTask { mark: (7, number), until: 9, acts });
+        let full = forwarded(1, vec![set(b"small"), set(&[0; 2_000])]);
+        assert_eq!(draft.take(&full, Ballot(5, 0)), []);
+        assert!(!draft.is_changed && draft.content.value.is_none());
+        let fine = forwarded(2, vec![set(b"fine")]);
+        assert_eq!(draft.take(&fine, Ballot(5, 0)), [Ok(Piece::Done)]);
+        assert_eq!(draft.take(&forwarded(3, vec![set(b"late")]), Ballot(10, 0)), []);
+        assert_eq!(draft.marked((8, 1)).marks, [(7, 2), (8, 1)]);
+    }
 }

@@ -10,19 +10,19 @@
 //! | messages of other nodes, [`Registers::on_persisted`], the timer | letters, by [`Registers::poll_letter`] |
 //!
 //! An operation becomes [tasks](commands), one a key. The tasks that wait for one register are done together
-//! in one [round](round). Rounds [begin together](gathering) while others are under way, and writes of a busy store
-//! [go through one voter](errands). Messages to one node go together in one letter.
+//! in one [round](round). Rounds [begin together](batching) while others are under way, and writes of a busy store
+//! [go through one voter](forwarding). Messages to one node go together in one letter.
 //!
 //! Which nodes vote, and when voters follow others, is decided by [leases](crate::leases). A voter that
 //! follows others, or lost its memory, [copies](copying) what most of them hold before it takes part.
 
+mod batching;
 pub(crate) mod choosing;
 mod cleaning;
 mod commands;
 mod copying;
 mod draft;
-mod errands;
-mod gathering;
+mod forwarding;
 mod listing;
 mod post;
 mod proposals;
@@ -36,11 +36,11 @@ use crate::context::Context;
 use crate::exclusive::Change;
 use crate::io::{BatchId, CommandId};
 use crate::register::{Place, RegisterBody, RegisterMessage, StoreOperation, StoreOutcome, StoreRequest};
+use batching::Batching;
 use commands::Commands;
 use copying::Copying;
 use draft::{Act, Work};
-use errands::Homes;
-use gathering::Gathering;
+use forwarding::Coordinators;
 use listing::Listing;
 use orbweave_model::{Mono, NodeId, Wall, WorkloadName};
 use post::Post;
@@ -78,8 +78,8 @@ pub(crate) struct Registers {
     writer: u64,
     marks: u64,
     commands: Commands,
-    gathering: Gathering,
-    homes: Homes,
+    batching: Batching,
+    coordinators: Coordinators,
     proposals: Proposals,
     listings: BTreeMap<u64, Listing>,
     /// What this node keeps.
@@ -104,8 +104,8 @@ impl Registers {
             writer: ctx.rng.next_u64(),
             marks: 0,
             commands: Commands::default(),
-            gathering: Gathering::default(),
-            homes: Homes::default(),
+            batching: Batching::default(),
+            coordinators: Coordinators::default(),
             proposals: Proposals::default(),
             listings: BTreeMap::new(),
             replicas: BTreeMap::new(),
@@ -130,7 +130,7 @@ impl Registers {
         } else {
             for (key, task) in self.commands.begin(id, operation, deadline) {
                 let register = (workload.clone(), (store.clone(), key));
-                self.gathering.add(ctx.now.mono, task.work == Work::Own(Act::Get), register.clone());
+                self.batching.add(ctx.now.mono, task.work == Work::Own(Act::Get), register.clone());
                 self.proposals.add(register, task);
             }
         }
@@ -165,7 +165,9 @@ impl Registers {
             | RegisterBody::Accepted
             | RegisterBody::Answered(_)
             | RegisterBody::Refused(_) => self.on_answer(ctx, view, from, round, body),
-            RegisterBody::Ask(place, errand) => self.on_errand(ctx, view, (from, round), (place, errand)),
+            RegisterBody::Forward(place, forwarded) => {
+                self.on_forwarded(ctx, view, (from, round), (place, forwarded))
+            }
             RegisterBody::Listed(keys, is_more) => self.on_listed(from, round, keys, is_more),
             RegisterBody::Copied(page, highest, is_more) => {
                 self.on_copied(ctx, from, round, page, highest, is_more);
@@ -178,9 +180,9 @@ impl Registers {
         loop {
             if let Some(message) = self.post.next_own() {
                 self.handle_message(ctx, view, ctx.me, message);
-            } else if let Some((batch, registers)) = self.gathering.take_ready(ctx.now.mono) {
+            } else if let Some((batch, registers)) = self.batching.take_ready(ctx.now.mono) {
                 if !batch.0 {
-                    self.homes.note_writes(ctx.now.mono, registers.iter());
+                    self.coordinators.note_writes(ctx.now.mono, registers.iter());
                 }
                 registers.iter().for_each(|register| self.begin_round(ctx, view, register, Some(batch)));
             } else {
@@ -210,7 +212,7 @@ impl Registers {
         let copies = self.copies.values().map(Copying::due).min();
         let cleaning = (!self.replicas.is_empty()).then_some(self.next_cleaning);
         let parts =
-            [self.commands.due(), self.gathering.due(), self.proposals.due(), listings, copies, cleaning];
+            [self.commands.due(), self.batching.due(), self.proposals.due(), listings, copies, cleaning];
         parts.into_iter().flatten().min()
     }
 

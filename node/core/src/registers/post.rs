@@ -35,13 +35,13 @@ fn bytes(message: &RegisterMessage) -> usize {
         | RegisterBody::Forget(place, _)
         | RegisterBody::List(place) => REQUEST_BYTES / 2 + place.key.len(),
         RegisterBody::Listed(..) | RegisterBody::Copied(..) | RegisterBody::Copy(..) => TOGETHER_BYTES,
-        RegisterBody::Ask(place, errand) => {
+        RegisterBody::Forward(place, forwarded) => {
             let value = |act: &RegisterAct| match act {
                 RegisterAct::Set(Some(value)) => value.len(),
                 RegisterAct::Swap(was, value) => was.as_ref().map_or(0, |was| was.len()) + value.len(),
                 _ => 0,
             };
-            REQUEST_BYTES + place.key.len() + errand.acts.iter().map(value).sum::<usize>()
+            REQUEST_BYTES + place.key.len() + forwarded.acts.iter().map(value).sum::<usize>()
         }
         RegisterBody::Answered(results) => {
             let value = |result: &Result<RegisterPiece, String>| match result {

@@ -128,13 +128,13 @@ impl Proposals {
         self.rests += 1;
         self.idle.remove(&std::mem::replace(&mut proposal.rested, self.rests));
         self.idle.insert(self.rests, register);
-        if self.idle.len() > REMEMBERED_MAX
-            && let Some((_, oldest)) = self.idle.pop_first()
-            && self
-                .all
-                .get(&oldest)
-                .is_some_and(|proposal| proposal.round.is_none() && proposal.waiting.is_empty())
-        {
+        if self.idle.len() <= REMEMBERED_MAX {
+            return;
+        }
+        let Some((_, oldest)) = self.idle.pop_first() else { return };
+        // Tasks may wait though there is no round yet.
+        let is_unused = |proposal: &Proposal| proposal.round.is_none() && proposal.waiting.is_empty();
+        if self.all.get(&oldest).is_some_and(is_unused) {
             self.all.remove(&oldest);
         }
     }

@@ -1,9 +1,9 @@
 //! This node as one that reads and writes: the tasks that wait for each register, and the rounds that do
 //! them.
 
+use super::batching::Batch;
 use super::commands::Task;
 use super::draft::{Draft, Piece, Result};
-use super::gathering::Batch;
 use super::proposals::Promise;
 use super::replica::ballot_at;
 use super::round::{Accepting, Fate, Round, Stage};
@@ -71,7 +71,7 @@ impl Registers {
             tasks.iter().for_each(|task| self.commands.finish(task, vec![Err(NO_VOTERS.to_owned())]));
             return;
         };
-        batch.into_iter().for_each(|batch| self.gathering.begin(batch));
+        batch.into_iter().for_each(|batch| self.batching.begin(batch));
         self.open_round(ctx, view, register, voters, (tasks, batch));
     }
 
@@ -97,7 +97,7 @@ impl Registers {
             voters.nodes.truncate(enough);
             return self.ask(ctx, voters.nodes, number, &RegisterBody::Read(place(register, change)));
         }
-        if self.hand_over(ctx, register) {
+        if self.forward(ctx, register) {
             return;
         }
         let promise = self.proposals.all.get_mut(register).and_then(|proposal| {
@@ -114,7 +114,7 @@ impl Registers {
 
     /// Begins the writing part of a round, here or at another node.
     fn write(&mut self, ctx: &mut Context, register: &Register) {
-        if !self.hand_over(ctx, register) {
+        if !self.forward(ctx, register) {
             self.prepare(ctx, register);
         }
     }
@@ -122,7 +122,7 @@ impl Registers {
     pub(super) fn end_round(&mut self, register: &Register) {
         let Some(proposal) = self.proposals.all.get_mut(register) else { return };
         let Some(round) = proposal.round.take() else { return };
-        round.batch.into_iter().for_each(|batch| self.gathering.end(batch));
+        round.batch.into_iter().for_each(|batch| self.batching.end(batch));
         self.proposals.rounds.remove(&round.number);
         let is_over = proposal.waiting.is_empty();
         if is_over && proposal.promise.is_none() {
@@ -239,12 +239,12 @@ impl Registers {
                     self.conclude_write(ctx, view, &register);
                 }
             }
-            (RegisterBody::Answered(results), Stage::Asking(_)) => {
-                self.on_errand_done(ctx, view, &register, results);
+            (RegisterBody::Answered(results), Stage::Forwarded(_)) => {
+                self.on_forward_answered(ctx, view, &register, results);
             }
-            (RegisterBody::Refused(_), Stage::Asking(home)) => {
-                let home = *home;
-                self.take_back(ctx, &register, home);
+            (RegisterBody::Refused(_), Stage::Forwarded(coordinator)) => {
+                let coordinator = *coordinator;
+                self.on_unanswered(ctx, &register, coordinator);
             }
             (RegisterBody::Refused(ballot), stage) => {
                 let spares = matches!(stage, Stage::Reading(_)) && !round.asked_all;
@@ -351,7 +351,7 @@ impl Registers {
         self.proposals.enter(ctx, register, Stage::Pausing, until);
         // One refusal may come from a voter that has just started.
         if refused > 0 && failures > 1 {
-            self.homes.note_conflict(ctx.now.mono, &register.0);
+            self.coordinators.note_conflict(ctx.now.mono, &register.0);
         }
         if refused > 0 {
             let ballots = self.proposals.ballots.entry(register.0.clone()).or_default();
@@ -384,8 +384,8 @@ impl Registers {
             // Others may vote by now.
             let voters = view.others.voters(&register.0).filter(|voters| *voters != round.voters);
             let (is_paused, is_refused) = (matches!(round.stage, Stage::Pausing), round.is_refused());
-            if let Stage::Asking(home) = round.stage {
-                self.take_back(ctx, &register, home);
+            if let Stage::Forwarded(coordinator) = round.stage {
+                self.on_unanswered(ctx, &register, coordinator);
                 continue;
             }
             if let Some(voters) = voters {

@@ -6,9 +6,9 @@
 //! hold it. Each write leaves a mark. If another node came between, the next attempt finds the mark of the
 //! one before, or knows that it had no effect.
 
+use super::batching::Batch;
 use super::commands::{Task, UNKNOWN};
 use super::draft::{Act, Piece, Result, Work};
-use super::gathering::Batch;
 use super::view::Voters;
 use crate::common::Quorum;
 use crate::register::{Ballot, Content, WRITERS_MAX};
@@ -21,7 +21,7 @@ pub(super) enum Stage {
     /// The next attempt.
     Pausing,
     /// Another node that does it.
-    Asking(NodeId),
+    Forwarded(NodeId),
     Reading(BTreeMap<NodeId, (Ballot, Content)>),
     Preparing(Ballot, BTreeMap<NodeId, (Ballot, Content, u64)>),
     Accepting(Box<Accepting>),
@@ -111,7 +111,7 @@ impl Round {
         let is_change = |act: &Act| matches!(act, Act::Change(_));
         self.tasks.iter().any(|task| match &task.work {
             Work::Own(act) => is_change(act),
-            Work::For(errand) => errand.acts.iter().any(is_change),
+            Work::Forwarded(forwarded) => forwarded.acts.iter().any(is_change),
         })
     }
 
@@ -126,7 +126,7 @@ impl Round {
         let has_answered = |node: &NodeId| {
             self.refused.contains_key(node)
                 || match &self.stage {
-                    Stage::Pausing | Stage::Asking(_) => true,
+                    Stage::Pausing | Stage::Forwarded(_) => true,
                     Stage::Reading(held) => held.contains_key(node),
                     Stage::Preparing(_, promised) => promised.contains_key(node),
                     Stage::Accepting(accepting) => accepting.done.contains(node),

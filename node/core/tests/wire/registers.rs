@@ -6,8 +6,8 @@ use orbweave_core::exclusive::Exclusive;
 use orbweave_core::letter::Letter;
 use orbweave_core::object::{ObjectChange, ObjectEntry, Upload, Version};
 use orbweave_core::register::{
-    Ballot, Content, Errand, Place, RegisterAct, RegisterBody, RegisterEntry, RegisterMessage, RegisterPiece,
-    StoreVoters,
+    Ballot, Content, ForwardedTask, Place, RegisterAct, RegisterBody, RegisterEntry, RegisterMessage,
+    RegisterPiece, StoreVoters,
 };
 use orbweave_core::workload::{WorkloadOptions, WorkloadSpec};
 use orbweave_golden::pinned;
@@ -69,11 +69,14 @@ fn messages_about_registers_are_as_they_always_were() {
         ("register-refused", RegisterBody::Refused(BALLOT)),
         ("register-listed", RegisterBody::Listed(vec![("a".into(), BALLOT, true)], true)),
         ("register-copied", RegisterBody::Copied(vec![entry()], BALLOT, false)),
-        ("register-ask", RegisterBody::Ask(place(), Errand { mark: (5, 6), until: BALLOT.0, acts })),
+        (
+            "register-forward",
+            RegisterBody::Forward(place(), ForwardedTask { mark: (5, 6), until: BALLOT.0, acts }),
+        ),
         ("register-answered", RegisterBody::Answered(results)),
         (
             "register-ask-objects",
-            RegisterBody::Ask(place(), Errand { mark: (5, 7), until: 1, acts: changes }),
+            RegisterBody::Forward(place(), ForwardedTask { mark: (5, 7), until: 1, acts: changes }),
         ),
     ] {
         let letter = Letter::Registers(vec![RegisterMessage { round: 4, body }]);

@@ -1,8 +1,9 @@
-//! Writes of a busy store go through one of its voters. It does many of them in one go, and no two nodes stand in each
-//! other's way.
+//! Nodes forward the writes of a busy store to one of its voters, the coordinator. It batches them, and proposers do not
+//! conflict.
 //!
-//! That voter is no leader: whoever gets no answer does it itself. An errand names the last ballot by which it may be
-//! done, and a mark that it leaves in the register. Its owner takes a higher ballot, and looks for the mark first.
+//! The coordinator is no leader: a node that gets no answer proposes the write itself. A forwarded task names the highest
+//! ballot by which it may be done, and the mark that it leaves in the register. Its owner then takes a higher ballot, and
+//! looks for the mark first.
 
 use super::commands::{Asker, Task, UNKNOWN};
 use super::draft::{Act, Piece, Result, Work};
@@ -13,7 +14,7 @@ use super::view::{View, Voters};
 use super::{Register, Registers, is_current, place};
 use crate::context::Context;
 use crate::object::ObjectChange;
-use crate::register::{Ballot, Errand, Place, RegisterBody};
+use crate::register::{Ballot, ForwardedTask, Place, RegisterBody};
 use orbweave_model::{Mono, NodeId, WorkloadName};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -21,28 +22,28 @@ use std::time::Duration;
 /// Writes that wait together at one node make a store a busy one, for so long.
 const BUSY_FROM: usize = 4;
 const BUSY_FOR: Duration = Duration::from_secs(10);
-/// When the owner of an errand does it itself.
+/// When a node that got no answer proposes a forwarded task itself.
 const PATIENCE: Duration = Duration::from_millis(500);
-/// A voter that did not answer gets no errands for so long.
+/// A voter that did not answer is no coordinator for so long.
 const AVOIDED: Duration = Duration::from_secs(10);
-/// Errands of others that one node knows of, and the bytes of those that wait.
-const ERRANDS_MAX: usize = 16_384;
+/// Forwarded tasks that a coordinator knows of, and the bytes of those that wait.
+const FORWARDS_MAX: usize = 16_384;
 const BYTES_MAX: usize = 64 << 20;
 
-/// What this node does for others.
+/// Tasks that others forwarded to this node.
 #[derive(Debug, Default)]
-pub(super) struct Errands {
+pub(super) struct Forwards {
     /// The bytes of those that wait. What is done is known until its time is over, so that it is not done twice.
     known: BTreeMap<(NodeId, u64), Option<usize>>,
     ends: VecDeque<(Mono, (NodeId, u64))>,
     bytes: usize,
 }
 
-impl Errands {
+impl Forwards {
     /// Takes one on, unless there are too many or it is known.
     fn begin(&mut self, now: Mono, id: (NodeId, u64), bytes: usize) -> bool {
         self.expire(now);
-        let has_room = self.known.len() < ERRANDS_MAX && self.bytes + bytes <= BYTES_MAX;
+        let has_room = self.known.len() < FORWARDS_MAX && self.bytes + bytes <= BYTES_MAX;
         if !has_room || self.known.contains_key(&id) {
             return false;
         }
@@ -73,13 +74,13 @@ impl Errands {
 
 /// Which stores are busy, and which voters do not answer.
 #[derive(Debug, Default)]
-pub(super) struct Homes {
+pub(super) struct Coordinators {
     busy: BTreeMap<WorkloadName, Mono>,
     avoided: BTreeMap<NodeId, Mono>,
 }
 
-impl Homes {
-    /// Nodes stand in each other's way.
+impl Coordinators {
+    /// Proposers conflict.
     pub fn note_conflict(&mut self, now: Mono, workload: &WorkloadName) {
         self.busy.insert(workload.clone(), now + BUSY_FOR);
     }
@@ -94,22 +95,22 @@ impl Homes {
         }
     }
 
-    /// Through which other node a workload's stores are written now.
-    fn home(&mut self, ctx: &Context, workload: &WorkloadName, voters: &Voters) -> Option<NodeId> {
+    /// The other node through which a workload's stores are written now.
+    fn of(&mut self, ctx: &Context, workload: &WorkloadName, voters: &Voters) -> Option<NodeId> {
         let now = ctx.now.mono;
         if self.busy.get(workload).is_none_or(|until| *until <= now) {
             self.busy.remove(workload);
             return None;
         }
         self.avoided.retain(|_, until| *until > now);
-        let home = voters.nodes.iter().find(|node| !self.avoided.contains_key(node))?;
-        (*home != ctx.me).then_some(*home)
+        let first = voters.nodes.iter().find(|node| !self.avoided.contains_key(node))?;
+        (*first != ctx.me).then_some(*first)
     }
 }
 
 impl Registers {
-    /// Has another node do the round's tasks. Whether there is one.
-    pub(super) fn hand_over(&mut self, ctx: &mut Context, register: &Register) -> bool {
+    /// Forwards the tasks of a round, if there is a coordinator other than this node.
+    pub(super) fn forward(&mut self, ctx: &mut Context, register: &Register) -> bool {
         let round = self.proposals.round_of(register);
         // What this node tried itself may still have its effect.
         let Some(round) = round.filter(|round| !round.cleans() && !round.has_tried()) else { return false };
@@ -117,13 +118,13 @@ impl Registers {
             // Who was told that nothing was written gets nothing written.
             Work::Own(act) => self.commands.wants(task).then(|| act.clone()),
             // It was given to this node.
-            Work::For(_) => None,
+            Work::Forwarded(_) => None,
         });
         let Some(acts) = acts.collect::<Option<Vec<Act>>>() else { return false };
-        let Some(home) = self.homes.home(ctx, &register.0, &round.voters) else { return false };
+        let Some(coordinator) = self.coordinators.of(ctx, &register.0, &round.voters) else { return false };
         self.marks += 1;
         let (mark, until) = ((self.writer, self.marks), ctx.now.mono + PATIENCE);
-        let errand = Errand { mark, until: ballot_at(ctx.wall() + PATIENCE), acts };
+        let forwarded = ForwardedTask { mark, until: ballot_at(ctx.wall() + PATIENCE), acts };
         if !round.only_reads() {
             round.tasks.iter().for_each(|task| self.commands.note_write(task));
             // What else than writing came of it is lost with the answer.
@@ -131,23 +132,29 @@ impl Registers {
                 Act::Set(_) | Act::Change(ObjectChange::Abandon(_) | ObjectChange::Delete) => Ok(Piece::Done),
                 _ => Err(UNKNOWN.to_owned()),
             };
-            round.attempt(mark, 0, errand.acts.iter().map(|act| vec![result(act)]).collect());
+            round.attempt(mark, 0, forwarded.acts.iter().map(|act| vec![result(act)]).collect());
         }
-        self.proposals.exceed(&register.0, errand.until);
-        let Some((number, voters)) = self.proposals.enter(ctx, register, Stage::Asking(home), until) else {
+        self.proposals.exceed(&register.0, forwarded.until);
+        let Some((number, voters)) =
+            self.proposals.enter(ctx, register, Stage::Forwarded(coordinator), until)
+        else {
             return false;
         };
-        self.post.send(Some(home), number, RegisterBody::Ask(place(register, voters.change), errand));
+        self.post.send(
+            Some(coordinator),
+            number,
+            RegisterBody::Forward(place(register, voters.change), forwarded),
+        );
         true
     }
 
-    /// The other node does not answer, or not in time.
-    pub(super) fn take_back(&mut self, ctx: &mut Context, register: &Register, home: NodeId) {
-        self.homes.avoided.insert(home, ctx.now.mono + AVOIDED);
+    /// The coordinator refuses, or does not answer in time.
+    pub(super) fn on_unanswered(&mut self, ctx: &mut Context, register: &Register, coordinator: NodeId) {
+        self.coordinators.avoided.insert(coordinator, ctx.now.mono + AVOIDED);
         self.prepare(ctx, register);
     }
 
-    pub(super) fn on_errand_done(
+    pub(super) fn on_forward_answered(
         &mut self,
         ctx: &mut Context,
         view: &View<'_>,
@@ -168,33 +175,35 @@ impl Registers {
         self.begin_round(ctx, view, register, None);
     }
 
-    /// Another node wants this one to do something for it.
-    pub(super) fn on_errand(
+    /// Another node forwards a task.
+    pub(super) fn on_forwarded(
         &mut self,
         ctx: &mut Context,
         view: &View<'_>,
         (from, round): (NodeId, u64),
-        (place, errand): (Place, Errand),
+        (place, forwarded): (Place, ForwardedTask),
     ) {
         let Place { workload, store, key, .. } = place;
-        let bytes = errand.acts.iter().map(|act| match act {
+        let bytes = forwarded.acts.iter().map(|act| match act {
             Act::Get | Act::Add(_) | Act::Change(_) => 0,
             Act::Set(value) => value.as_ref().map_or(0, |value| value.len()),
             Act::Swap(was, value) => was.as_ref().map_or(0, |was| was.len()) + value.len(),
         });
-        let bytes =
-            bytes.sum::<usize>() + key.len() + size_of::<Errand>() + errand.acts.len() * size_of::<Act>();
+        let bytes = bytes.sum::<usize>()
+            + key.len()
+            + size_of::<ForwardedTask>()
+            + forwarded.acts.len() * size_of::<Act>();
         let is_fine = view.others.votes_by(&workload).is_some()
             && view.others.may_use(from)
             && is_current(&store, view.others.since(&workload))
-            && errand.acts.len() <= TASKS_MAX
+            && forwarded.acts.len() <= TASKS_MAX
             && ctx.disk.writes();
-        if !is_fine || !self.commands.errands.begin(ctx.now.mono, (from, round), bytes) {
+        if !is_fine || !self.commands.forwards.begin(ctx.now.mono, (from, round), bytes) {
             return self.post.send(Some(from), round, RegisterBody::Refused(Ballot::default()));
         }
         let register = (workload, (store, key));
-        self.gathering.add(ctx.now.mono, false, register.clone());
-        let task = Task { asker: Asker::Peer(from, round), work: Work::For(errand) };
+        self.batching.add(ctx.now.mono, false, register.clone());
+        let task = Task { asker: Asker::Peer(from, round), work: Work::Forwarded(forwarded) };
         self.proposals.add(register, task);
     }
 }
@@ -204,16 +213,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_errand_is_done_once_and_too_many_are_refused() {
-        let (mut errands, peer, now) = (Errands::default(), NodeId([1; 32]), Mono(0));
-        assert!(errands.begin(now, (peer, 1), 10));
-        assert!(!errands.begin(now, (peer, 1), 10), "it came twice");
-        assert!(errands.end((peer, 1)) && !errands.end((peer, 1)));
-        assert!(!errands.begin(now, (peer, 1), 10), "it is done");
-        assert!(!errands.begin(now, (peer, 2), BYTES_MAX + 1));
-        let taken = (2..).take_while(|round| errands.begin(now, (peer, *round), 1)).count();
-        assert_eq!(taken, ERRANDS_MAX - 1);
+    fn a_forwarded_task_is_done_once_and_too_many_are_refused() {
+        let (mut forwards, peer, now) = (Forwards::default(), NodeId([1; 32]), Mono(0));
+        assert!(forwards.begin(now, (peer, 1), 10));
+        assert!(!forwards.begin(now, (peer, 1), 10), "it came twice");
+        assert!(forwards.end((peer, 1)) && !forwards.end((peer, 1)));
+        assert!(!forwards.begin(now, (peer, 1), 10), "it is done");
+        assert!(!forwards.begin(now, (peer, 2), BYTES_MAX + 1));
+        let taken = (2..).take_while(|round| forwards.begin(now, (peer, *round), 1)).count();
+        assert_eq!(taken, FORWARDS_MAX - 1);
         let later = now + 2 * PATIENCE;
-        assert!(errands.begin(later, (peer, 1), BYTES_MAX), "all of that is over");
+        assert!(forwards.begin(later, (peer, 1), BYTES_MAX), "all of that is over");
     }
 }

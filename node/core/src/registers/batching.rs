@@ -1,13 +1,12 @@
-//! When rounds begin. What is asked for while others wait for their answers waits for these too, though just for a
-//! moment, and then begins together: so a busy node sends few letters and seldom waits for its disk, and one that is
-//! asked one thing after another waits for nothing.
+//! When rounds begin: what is asked for while others are under way waits for these, though just for a moment, and begins
+//! as one batch. So a busy node sends few messages and seldom flushes its disk; sequential operations never wait.
 
 use super::Register;
 use orbweave_model::Mono;
 use std::time::Duration;
 
 /// The longest time for which something waits for others.
-const GATHER_MAX: Duration = Duration::from_millis(10);
+const WAIT_MAX: Duration = Duration::from_millis(10);
 
 /// Reads, or writes: these wait for disks, so that reads do not wait for them.
 #[derive(Debug, Default)]
@@ -24,12 +23,12 @@ struct Group {
 pub(super) type Batch = (bool, u64);
 
 #[derive(Debug, Default)]
-pub(super) struct Gathering {
+pub(super) struct Batching {
     reads: Group,
     writes: Group,
 }
 
-impl Gathering {
+impl Batching {
     fn group(&mut self, reads: bool) -> &mut Group {
         if reads { &mut self.reads } else { &mut self.writes }
     }
@@ -38,7 +37,7 @@ impl Gathering {
     pub fn add(&mut self, now: Mono, reads: bool, register: Register) {
         let group = self.group(reads);
         if group.waiting.is_empty() {
-            group.due = now + GATHER_MAX;
+            group.due = now + WAIT_MAX;
         }
         group.waiting.push(register);
     }
@@ -81,31 +80,31 @@ mod tests {
 
     #[test]
     fn what_is_asked_for_meanwhile_begins_once_the_others_have_ended_or_after_a_moment() {
-        let mut gathering = Gathering::default();
+        let mut batching = Batching::default();
         let register = |key: &str| {
             let workload: WorkloadName = "shop".parse().unwrap();
             (workload, (String::new(), key.to_owned()))
         };
-        let (now, later) = (Mono(0), Mono(0) + GATHER_MAX);
+        let (now, later) = (Mono(0), Mono(0) + WAIT_MAX);
         let keys = |ready: Option<(Batch, Vec<Register>)>| {
             ready.map(|(_, ready)| ready.into_iter().map(|(_, (_, key))| key).collect::<Vec<_>>())
         };
-        gathering.add(now, false, register("a"));
-        let (batch, ready) = gathering.take_ready(now).unwrap();
+        batching.add(now, false, register("a"));
+        let (batch, ready) = batching.take_ready(now).unwrap();
         assert_eq!(ready, [register("a")]);
-        gathering.begin(batch);
-        gathering.add(now, false, register("b"));
-        gathering.add(now, false, register("c"));
-        assert_eq!(gathering.take_ready(now), None);
-        gathering.add(now, true, register("d"));
-        assert_eq!(keys(gathering.take_ready(now)), Some(vec!["d".to_owned()]), "a read waits for no write");
-        gathering.end(batch);
-        assert_eq!(keys(gathering.take_ready(now)), Some(vec!["b".to_owned(), "c".to_owned()]));
-        gathering.begin((false, 2));
-        gathering.add(now, false, register("e"));
-        gathering.end(batch);
-        assert_eq!((gathering.take_ready(now), gathering.due()), (None, Some(later)));
-        assert_eq!(keys(gathering.take_ready(later)), Some(vec!["e".to_owned()]));
-        assert_eq!(gathering.due(), None);
+        batching.begin(batch);
+        batching.add(now, false, register("b"));
+        batching.add(now, false, register("c"));
+        assert_eq!(batching.take_ready(now), None);
+        batching.add(now, true, register("d"));
+        assert_eq!(keys(batching.take_ready(now)), Some(vec!["d".to_owned()]), "a read waits for no write");
+        batching.end(batch);
+        assert_eq!(keys(batching.take_ready(now)), Some(vec!["b".to_owned(), "c".to_owned()]));
+        batching.begin((false, 2));
+        batching.add(now, false, register("e"));
+        batching.end(batch);
+        assert_eq!((batching.take_ready(now), batching.due()), (None, Some(later)));
+        assert_eq!(keys(batching.take_ready(later)), Some(vec!["e".to_owned()]));
+        assert_eq!(batching.due(), None);
     }
 }
