@@ -3,7 +3,7 @@
 use crate::RUN_TIME_MAX;
 use crate::suite::{Case, Ended, files_in};
 use orbweave_model::{Hash, Wall};
-use orbweave_node::exit_status;
+use orbweave_node::component::{self, registry::PlainHttp};
 use orbweave_trust::{
     Authority, Component, Genesis, Grant, Release, ReleaseStatement, Roles, RollbackGuard, SecretKey, Strict,
 };
@@ -14,10 +14,6 @@ use sha2::{Digest, Sha256};
 use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
-use wasi_preview1_component_adapter_provider::{
-    WASI_SNAPSHOT_PREVIEW1_ADAPTER_NAME, WASI_SNAPSHOT_PREVIEW1_COMMAND_ADAPTER,
-};
-use wit_component::ComponentEncoder;
 
 const NOW: Wall = Wall(1_800_000_000_000);
 const OUTPUT_BYTES_MAX: usize = 16 << 20;
@@ -50,8 +46,8 @@ impl Ours {
     }
 
     pub async fn run(&self, case: &Case) -> Result<Ended, String> {
-        let (bytes, is_module) = case.read()?;
-        let mut bytes = if is_module { adapt(&bytes)? } else { bytes };
+        let read = component::Component::read(&case.wasm, &PlainHttp::default()).await;
+        let mut bytes = read.map_err(|e| e.to_string())?.bytes.to_vec();
         let mut bindings = HostBindings::default();
         if let Some(root) = &case.root {
             let files = files_in(root).map_err(|e| e.to_string())?;
@@ -93,14 +89,6 @@ impl Files for Root {
     fn space(&self) -> Arc<FileSpace> {
         Arc::clone(&self.1)
     }
-}
-
-fn adapt(module: &[u8]) -> Result<Vec<u8>, String> {
-    let adapter = exit_status::adapter(WASI_SNAPSHOT_PREVIEW1_COMMAND_ADAPTER)?;
-    let encoder = ComponentEncoder::default().validate(true).module(module);
-    let adapted =
-        encoder.and_then(|encoder| encoder.adapter(WASI_SNAPSHOT_PREVIEW1_ADAPTER_NAME, &adapter)?.encode());
-    adapted.map_err(|e| format!("it cannot be adapted: {e:#}"))
 }
 
 /// The component of a release: a runtime takes nothing else.

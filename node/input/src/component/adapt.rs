@@ -3,7 +3,7 @@
 //! version of the adapter gives others, and so another release.
 
 use super::module::{Kind, Module, PREVIEW_0, PREVIEW_1};
-use super::preview0;
+use super::{preview0, relocate};
 use crate::exit_status;
 use crate::failure::Failure;
 use wasi_preview1_component_adapter_provider::{
@@ -19,8 +19,7 @@ pub struct Adapted {
     pub was: &'static str,
 }
 
-/// Makes a component of a core module, or says why it cannot become one. Modules by AssemblyScript
-/// trap: its allocator overwrites the adapter's state.
+/// Makes a component of a core module, or says why it cannot become one.
 pub fn adapt(bytes: &[u8]) -> Result<Adapted, Failure> {
     let module = Module::read(bytes)
         .map_err(|e| Failure::new(format!("this WebAssembly is broken: {e}")).fix("build it again"))?;
@@ -47,6 +46,8 @@ fn encode(bytes: &[u8], module: &Module, kind: Kind) -> Result<Vec<u8>, String> 
         true => (PREVIEW_0, preview0::adapter(&adapter)?),
         false => (PREVIEW_1, adapter),
     };
+    let relocated = if module.has_component_type { None } else { relocate::program(bytes) };
+    let bytes = relocated.as_deref().unwrap_or(bytes);
     // The encoder asserts what toolchains keep to; a file from anywhere need not.
     let encoded = std::panic::catch_unwind(|| {
         let encoder = ComponentEncoder::default().validate(true).module(bytes);

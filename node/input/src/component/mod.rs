@@ -16,6 +16,7 @@ mod module;
 mod preview0;
 pub mod reference;
 pub mod registry;
+mod relocate;
 pub mod source;
 #[cfg(test)]
 mod tests;

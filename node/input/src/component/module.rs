@@ -31,7 +31,8 @@ pub struct Module {
     /// What it imports, as module and name.
     pub imports: BTreeSet<(String, String)>,
     exports: BTreeSet<String>,
-    has_component_type: bool,
+    /// Whether it carries the type of a component.
+    pub has_component_type: bool,
 }
 
 /// Whether an import, by module and name, is a toolchain's own.

@@ -1,0 +1,234 @@
+//! Gives the adapter of preview 1 memory that its program cannot see.
+//!
+//! The adapter keeps its stack and state in the program's memory. Some allocators, such as AssemblyScript's, take
+//! everything up to `memory.size` for their heap and overwrite both. So the program is moved up by three pages: each
+//! address that it uses gets that offset, and [shims](shims) translate the pointers that it passes to WASI.
+
+mod shims;
+
+use wasm_encoder::reencode::{Error, Reencode, utils};
+use wasm_encoder::{
+    CodeSection, ConstExpr, DataSection, ExportKind, ExportSection, Function, FunctionSection, MemArg,
+    MemoryType, TypeSection, ValType,
+};
+use wasmparser::{DataKind, Operator, Parser, Payload, TypeRef};
+
+const PAGE_BYTES: i32 = 1 << 16;
+/// One for the shims, and two for the adapter.
+const PAGES: i32 = 3;
+const OFFSET: i32 = PAGES * PAGE_BYTES;
+/// All that 32 bits address.
+const PAGES_MAX: u64 = 1 << 16;
+/// The export from which the adapter gets its memory.
+const ALLOCATOR: &str = "cabi_realloc_adapter";
+
+/// The relocated program, which must import functions of WASI alone. None where it has an allocator for the adapter, or
+/// a layout that no toolchain makes.
+pub fn program(bytes: &[u8]) -> Option<Vec<u8>> {
+    let mut module = wasm_encoder::Module::new();
+    Relocator::read(bytes)?.parse_core_module(&mut module, Parser::new(0), bytes).ok()?;
+    Some(module.finish())
+}
+
+/// The shims follow the program's functions in the order of its imports, and the allocator comes last.
+#[derive(Default)]
+struct Relocator {
+    /// How many parameters each type has.
+    params: Vec<u32>,
+    /// The name and the type of each imported function.
+    imports: Vec<(String, u32)>,
+    /// The type of each function of its own.
+    functions: Vec<u32>,
+}
+
+/// The module cannot be relocated.
+#[derive(Debug)]
+struct Unusual;
+
+type Result<T = ()> = std::result::Result<T, Error<Unusual>>;
+
+impl Relocator {
+    fn read(bytes: &[u8]) -> Option<Self> {
+        let (mut module, mut memories) = (Self::default(), 0);
+        for payload in Parser::new(0).parse_all(bytes) {
+            match payload.ok()? {
+                Payload::TypeSection(section) => {
+                    for ty in section.into_iter_err_on_gc_types() {
+                        module.params.push(ty.ok()?.params().len() as u32);
+                    }
+                }
+                Payload::ImportSection(section) => {
+                    for import in section.into_imports() {
+                        let import = import.ok()?;
+                        let TypeRef::Func(ty) = import.ty else { return None };
+                        module.imports.push((import.name.to_owned(), ty));
+                    }
+                }
+                Payload::FunctionSection(section) => {
+                    module.functions = section.into_iter().map(|ty| ty.ok()).collect::<Option<_>>()?;
+                }
+                Payload::MemorySection(section) => memories = section.count(),
+                Payload::ExportSection(section) => {
+                    for export in section {
+                        if export.ok()?.name.starts_with("cabi_realloc") {
+                            return None;
+                        }
+                    }
+                }
+                _ => {}
+            }
+        }
+        // Shims learn from the sizes how many pointers to translate.
+        let imports = |name: String| module.imports.iter().any(|(import, _)| *import == name);
+        let asks_sizes = |of| !imports(format!("{of}_get")) || imports(format!("{of}_sizes_get"));
+        (asks_sizes("args") && asks_sizes("environ") && memories == 1 && !module.functions.is_empty())
+            .then_some(module)
+    }
+
+    fn first_shim(&self) -> u32 {
+        (self.imports.len() + self.functions.len()) as u32
+    }
+
+    fn params_of(&self, ty: u32) -> Result<u32> {
+        self.params.get(ty as usize).copied().ok_or(Error::UserError(Unusual))
+    }
+
+    /// Loads and stores get the offset in `mem_arg`; here are the instructions that have none.
+    fn function(&mut self, ty: u32, body: &wasmparser::FunctionBody<'_>) -> Result<Function> {
+        let (mut locals, mut count) = (Vec::new(), self.params_of(ty)?);
+        for local in body.get_locals_reader()? {
+            let (more, ty) = local?;
+            locals.push((more, self.val_type(ty)?));
+            count = count.saturating_add(more);
+        }
+        locals.push((2, ValType::I32));
+        let (second, third) = (count, count.saturating_add(1));
+        let mut function = Function::new(locals);
+        for operator in body.get_operators_reader()? {
+            let (operator, mut code) = (operator?, function.instructions());
+            match operator {
+                Operator::MemorySize { mem } => {
+                    code.memory_size(mem).i32_const(PAGES).i32_sub();
+                    continue;
+                }
+                Operator::MemoryGrow { mem } => {
+                    // A failure stays -1.
+                    code.memory_grow(mem).local_tee(second).i32_const(PAGES).i32_sub().i32_const(-1);
+                    code.local_get(second).i32_const(-1).i32_ne().select();
+                    continue;
+                }
+                Operator::MemoryCopy { .. } | Operator::MemoryFill { .. } | Operator::MemoryInit { .. } => {
+                    code.local_set(third).local_set(second).i32_const(OFFSET).i32_add().local_get(second);
+                    if matches!(operator, Operator::MemoryCopy { .. }) {
+                        code.i32_const(OFFSET).i32_add();
+                    }
+                    code.local_get(third);
+                }
+                _ => {}
+            }
+            function.instruction(&self.instruction(operator)?);
+        }
+        Ok(function)
+    }
+}
+
+impl Reencode for Relocator {
+    type Error = Unusual;
+
+    fn function_index(&mut self, index: u32) -> Result<u32> {
+        Ok(if (index as usize) < self.imports.len() { self.first_shim() + index } else { index })
+    }
+
+    fn mem_arg(&mut self, arg: wasmparser::MemArg) -> Result<MemArg> {
+        let offset = arg.offset.saturating_add(OFFSET as u64).min(u32::MAX.into());
+        Ok(MemArg { offset, ..utils::mem_arg(self, arg)? })
+    }
+
+    fn memory_type(&mut self, ty: wasmparser::MemoryType) -> Result<MemoryType> {
+        if ty.memory64 || ty.page_size_log2.is_some() {
+            return Err(Error::UserError(Unusual));
+        }
+        let more = |pages: u64| pages.saturating_add(PAGES as u64).min(PAGES_MAX);
+        Ok(MemoryType {
+            minimum: more(ty.initial),
+            maximum: ty.maximum.map(more),
+            ..utils::memory_type(self, ty)
+        })
+    }
+
+    fn parse_data(&mut self, section: &mut DataSection, data: wasmparser::Data<'_>) -> Result {
+        let DataKind::Active { memory_index, offset_expr } = &data.kind else {
+            return utils::parse_data(self, section, data);
+        };
+        let mut address = offset_expr.get_operators_reader();
+        let (Operator::I32Const { value }, Operator::End) = (address.read()?, address.read()?) else {
+            return Err(Error::UserError(Unusual));
+        };
+        section.active(
+            *memory_index,
+            &ConstExpr::i32_const(value.wrapping_add(OFFSET)),
+            data.data.iter().copied(),
+        );
+        Ok(())
+    }
+
+    fn parse_type_section(
+        &mut self,
+        types: &mut TypeSection,
+        section: wasmparser::TypeSectionReader<'_>,
+    ) -> Result {
+        utils::parse_type_section(self, types, section)?;
+        types.ty().function([ValType::I32; 4], [ValType::I32]);
+        Ok(())
+    }
+
+    fn parse_function_section(
+        &mut self,
+        functions: &mut FunctionSection,
+        section: wasmparser::FunctionSectionReader<'_>,
+    ) -> Result {
+        utils::parse_function_section(self, functions, section)?;
+        for (_, ty) in &self.imports {
+            functions.function(*ty);
+        }
+        functions.function(self.params.len() as u32);
+        Ok(())
+    }
+
+    fn parse_export_section(
+        &mut self,
+        exports: &mut ExportSection,
+        section: wasmparser::ExportSectionReader<'_>,
+    ) -> Result {
+        utils::parse_export_section(self, exports, section)?;
+        exports.export(ALLOCATOR, ExportKind::Func, self.first_shim() + self.imports.len() as u32);
+        Ok(())
+    }
+
+    fn parse_code_section(
+        &mut self,
+        code: &mut CodeSection,
+        section: wasmparser::CodeSectionReader<'_>,
+    ) -> Result {
+        for (ty, body) in self.functions.clone().into_iter().zip(section) {
+            code.function(&self.function(ty, &body?)?);
+        }
+        for (index, (name, ty)) in (0..).zip(&self.imports) {
+            code.function(&shims::around(name, index, self.params_of(*ty)?));
+        }
+        code.function(&shims::allocator());
+        Ok(())
+    }
+
+    /// Names still hold. Debug information and hints would point to other instructions.
+    fn parse_custom_section(
+        &mut self,
+        module: &mut wasm_encoder::Module,
+        section: wasmparser::CustomSectionReader<'_>,
+    ) -> Result {
+        if ![".debug_", "metadata.code."].iter().any(|prefix| section.name().starts_with(prefix)) {
+            module.section(&self.custom_section(section)?);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,119 @@
+//! Functions between a relocated program and WASI, which translate its pointers.
+
+use super::{OFFSET, PAGE_BYTES};
+use wasm_encoder::{BlockType, Function, InstructionSink, MemArg, ValType};
+
+/// Addresses in the first page: of the page that the adapter got last, of the numbers of arguments and of variables,
+/// and of one translated `iovec`.
+const LAST_PAGE: i32 = 8;
+const ARGUMENTS: i32 = 12;
+const VARIABLES: i32 = 16;
+const IOVEC: i32 = 24;
+
+/// Functions whose second and third parameters are a list of `iovec`.
+const VECTORED: [&str; 6] = ["fd_read", "fd_write", "fd_pread", "fd_pwrite", "sock_recv", "sock_send"];
+
+/// The parameters of a function that are pointers, beside such a list.
+fn pointers(function: &str) -> &'static [u32] {
+    match function {
+        "random_get" => &[0],
+        "args_get" | "args_sizes_get" | "environ_get" | "environ_sizes_get" => &[0, 1],
+        "poll_oneoff" => &[0, 1, 3],
+        "path_symlink" => &[0, 3],
+        "clock_res_get" | "fd_fdstat_get" | "fd_filestat_get" | "fd_tell" => &[1],
+        "fd_prestat_get" | "fd_prestat_dir_name" => &[1],
+        "path_create_directory" | "path_remove_directory" | "path_unlink_file" => &[1],
+        "path_readlink" => &[1, 3, 5],
+        "fd_readdir" | "path_rename" => &[1, 4],
+        "clock_time_get" | "path_filestat_set_times" | "sock_accept" => &[2],
+        "path_filestat_get" => &[2, 4],
+        "path_link" => &[2, 5],
+        "path_open" => &[2, 8],
+        "fd_read" | "fd_write" | "fd_seek" => &[3],
+        "fd_pread" | "fd_pwrite" | "sock_send" => &[4],
+        "sock_recv" => &[4, 5],
+        _ => &[],
+    }
+}
+
+/// The shim around the import with this name, index and number of parameters.
+pub fn around(name: &str, import: u32, params: u32) -> Function {
+    let mut function = Function::new([(1, ValType::I32)]);
+    let mut code = function.instructions();
+    if VECTORED.contains(&name) {
+        first_buffer(&mut code);
+    }
+    for param in 0..params {
+        code.local_get(param);
+        if pointers(name).contains(&param) {
+            code.i32_const(OFFSET).i32_add();
+        }
+    }
+    code.call(import);
+    let count = if name.starts_with("args_") { ARGUMENTS } else { VARIABLES };
+    match name {
+        "args_sizes_get" | "environ_sizes_get" => {
+            code.i32_const(count).local_get(0).i32_load(at(OFFSET)).i32_store(at(0));
+        }
+        "args_get" | "environ_get" => translate_back(&mut code, count, params),
+        _ => {}
+    }
+    code.end();
+    function
+}
+
+/// Replaces a list of `iovec` by its first buffer that is not empty: the adapter uses no other.
+fn first_buffer(code: &mut InstructionSink<'_>) {
+    let (list, len) = (1, 2);
+    code.block(BlockType::Empty).loop_(BlockType::Empty);
+    code.local_get(len).i32_eqz().br_if(1);
+    code.local_get(list).i32_load(at(OFFSET + 4)).i32_eqz().if_(BlockType::Empty);
+    code.local_get(list).i32_const(8).i32_add().local_set(list);
+    code.local_get(len).i32_const(1).i32_sub().local_set(len);
+    code.br(1).end();
+    code.i32_const(IOVEC).local_get(list).i32_load(at(OFFSET)).i32_const(OFFSET).i32_add().i32_store(at(0));
+    code.i32_const(IOVEC).local_get(list).i32_load(at(OFFSET + 4)).i32_store(at(4));
+    code.i32_const(1).local_set(len);
+    code.end().end();
+    code.i32_const(IOVEC).local_set(list);
+}
+
+/// The adapter wrote pointers to strings, as many as the program was told when it asked for their sizes.
+fn translate_back(code: &mut InstructionSink<'_>, count: i32, left: u32) {
+    let list = 0;
+    code.i32_const(count).i32_load(at(0)).local_set(left);
+    code.block(BlockType::Empty).loop_(BlockType::Empty);
+    code.local_get(left).i32_eqz().br_if(1);
+    code.local_get(list)
+        .local_get(list)
+        .i32_load(at(OFFSET))
+        .i32_const(OFFSET)
+        .i32_sub()
+        .i32_store(at(OFFSET));
+    code.local_get(list).i32_const(4).i32_add().local_set(list);
+    code.local_get(left).i32_const(1).i32_sub().local_set(left);
+    code.br(0).end().end();
+}
+
+/// `realloc` for the adapter, which asks twice for a page.
+pub fn allocator() -> Function {
+    let (size, page) = (3, 4);
+    let mut function = Function::new([(1, ValType::I32)]);
+    let mut code = function.instructions();
+    code.i32_const(LAST_PAGE).i32_const(LAST_PAGE).i32_load(at(0)).i32_const(PAGE_BYTES).i32_add();
+    code.local_tee(page).i32_store(at(0));
+    code.local_get(page)
+        .i32_const(OFFSET)
+        .i32_ge_u()
+        .local_get(size)
+        .i32_const(PAGE_BYTES)
+        .i32_gt_u()
+        .i32_or();
+    code.if_(BlockType::Empty).unreachable().end();
+    code.local_get(page).end();
+    function
+}
+
+fn at(offset: i32) -> MemArg {
+    MemArg { offset: offset as u64, align: 0, memory_index: 0 }
+}
