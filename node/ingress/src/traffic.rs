@@ -197,6 +197,10 @@ impl Traffic {
         this: NodeId,
         fits: impl Fn(NodeId) -> bool,
     ) -> Option<Replica> {
+        if let [only] = entry.replicas[..] {
+            self.marks().forget_gone(entry);
+            return fits(only.node).then_some(only);
+        }
         let replicas: Vec<Replica> = entry.replicas.iter().copied().filter(|r| fits(r.node)).collect();
         let now = Instant::now();
         let candidates: Vec<Candidate> = {

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 /// Registers of which this node remembers what it wrote last.
-const REMEMBERED_MAX: usize = 4_096;
+const REMEMBERED_MAX: usize = 16_384;
 
 /// What most voters promised together with the last write: the next one need not be prepared.
 #[derive(Debug)]
@@ -28,7 +28,8 @@ pub(super) struct Promise {
 #[derive(Debug, Default)]
 pub(super) struct Proposal {
     pub waiting: VecDeque<Task>,
-    pub round: Option<Round>,
+    /// In a box, since most have none.
+    pub round: Option<Box<Round>>,
     pub promise: Option<Promise>,
     /// Its place among those without a round.
     rested: u64,
@@ -83,12 +84,12 @@ impl Proposals {
     /// Whether a register's round only removes what is deleted, though somebody waits for it.
     pub fn delays_others(&self, register: &Register) -> bool {
         self.all.get(register).is_some_and(|proposal| {
-            !proposal.waiting.is_empty() && proposal.round.as_ref().is_some_and(Round::cleans)
+            !proposal.waiting.is_empty() && proposal.round.as_deref().is_some_and(Round::cleans)
         })
     }
 
     pub fn round_of(&mut self, register: &Register) -> Option<&mut Round> {
-        self.all.get_mut(register)?.round.as_mut()
+        self.all.get_mut(register)?.round.as_deref_mut()
     }
 
     /// The next ballot for a workload's registers is one above this time.

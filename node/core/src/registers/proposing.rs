@@ -29,7 +29,7 @@ const LAST_ANSWER: Duration = Duration::from_millis(20);
 /// Tasks on one register that one round does.
 pub(super) const TASKS_MAX: usize = 1_024;
 /// The largest value that this node remembers after it wrote it.
-const REMEMBERED_BYTES_MAX: usize = 4_096;
+const REMEMBERED_BYTES_MAX: usize = 1_024;
 /// What one voter alone may say of ballots, ahead of this node's clock, in microseconds.
 const CREDIBLE_AHEAD: u64 = 40_000_000;
 
@@ -86,7 +86,8 @@ impl Registers {
     ) {
         let (now, change) = (ctx.now.mono, voters.change);
         let proposal = self.proposals.all.entry(register.clone()).or_default();
-        let round = proposal.round.insert(Round::new(ctx.rng.next_u64(), voters, (tasks, batch), now));
+        let round =
+            proposal.round.insert(Box::new(Round::new(ctx.rng.next_u64(), voters, (tasks, batch), now)));
         if round.only_reads() {
             let stage = Stage::Reading(BTreeMap::new());
             let entered = self.proposals.enter(ctx, register, stage, now + FIRST_ANSWERS);
