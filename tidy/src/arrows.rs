@@ -29,7 +29,7 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
     ),
     ("orbweave-net", &["orbweave-model", "orbweave-trust", "orbweave-links"]),
     ("orbweave-wasm", &["orbweave-model", "orbweave-trust"]),
-    ("orbweave-providers", &["orbweave-model", "orbweave-wasm"]),
+    ("orbweave-providers", &["orbweave-model", "orbweave-core", "orbweave-wasm"]),
     (
         "orbweave-input",
         &[

@@ -36,7 +36,9 @@ pub const PARTS: &[Part] = &[
     Part { name: "partition", state: Some("PartitionDetector"), uses: &[] },
     Part { name: "links", state: Some("Links"), uses: &["common", "protocol", "context"] },
     Part { name: "zones", state: Some("Zones"), uses: &["protocol", "context", "catalogue"] },
-    Part { name: "records", state: Some("Records"), uses: &["protocol", "context", "zones"] },
+    Part { name: "records", state: Some("Records"), uses: &["protocol", "context", "zones", "secrets"] },
+    Part { name: "secrets", state: None, uses: &["job", "protocol", "context", "catalogue", "zones"] },
+    Part { name: "migration", state: Some("Participant"), uses: &[] },
     Part { name: "reconcile", state: Some("ReconcileQueue"), uses: &["catalogue"] },
     Part {
         name: "placer",

@@ -44,7 +44,7 @@ impl FromStr for BucketUrl {
             ServerError::Shape => SHAPE,
             ServerError::Login => {
                 "an address with a login or options, which all members could read: write the address alone, and put \
-                 the login into a file that `secret` names"
+                 the login into the secret that `secret` names"
             }
         })?;
         let bucket = path.strip_suffix('/').unwrap_or(path);

@@ -26,7 +26,7 @@ impl FromStr for NatsUrl {
             ServerError::Shape => SHAPE,
             ServerError::Login => {
                 "an address with a login or options, which all members could read: write the address alone, and put \
-                 the login into a file that `secret` names"
+                 the login into the secret that `secret` names"
             }
         })?;
         let is_nats = matches!(server.scheme, Scheme::Nats | Scheme::NatsTls);

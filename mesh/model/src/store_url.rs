@@ -23,7 +23,7 @@ impl FromStr for StoreUrl {
             ServerError::Shape => SHAPE,
             ServerError::Login => {
                 "an address with a login or options, which all members could read: write the address alone, and \
-                 put the password into a file that `secret` names"
+                 put the password into the secret that `secret` names"
             }
         })?;
         if !matches!(server.scheme, Scheme::Redis | Scheme::Rediss) {

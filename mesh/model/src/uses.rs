@@ -2,9 +2,13 @@
 
 mod container;
 mod files;
+mod secret;
+mod swap;
 
 pub use container::ContainerUse;
 pub use files::{FileUse, is_guest_path, lies_in};
+pub use secret::SecretUse;
+pub use swap::{Migration, MigrationStage, Replaced};
 
 use crate::limit;
 use minicbor::{Decode, Encode};
@@ -23,6 +27,8 @@ pub const STORES_MAX: usize = 16;
 pub const CONTAINERS_MAX: usize = 16;
 /// Paths at which a workload's guests may have a folder or a file.
 pub const FILES_MAX: usize = 16;
+/// Secrets that a workload may have, beside the logins of its stores.
+pub const SECRETS_MAX: usize = 64;
 /// A host name (RFC 1123).
 const HOST_BYTES_MAX: usize = 253;
 /// One label of it.
@@ -57,6 +63,17 @@ pub struct Uses {
     #[n(6)]
     #[cbor(skip_if = "BTreeMap::is_empty")]
     pub files: BTreeMap<String, FileUse>,
+    /// Its secrets by name.
+    #[n(7)]
+    #[cbor(skip_if = "BTreeMap::is_empty")]
+    pub secrets: BTreeMap<String, SecretUse>,
+    /// The store that is on its way to another provider.
+    #[n(8)]
+    pub migration: Option<Migration>,
+    /// Providers of the manifest that an operator replaced.
+    #[n(9)]
+    #[cbor(skip_if = "Replaced::is_empty")]
+    pub replaced: Replaced,
 }
 
 /// A key-value store.
@@ -67,7 +84,7 @@ pub struct StoreUse {
     /// Where it is, such as `redis://cache.internal:6379`; none for one in the memory of the node.
     #[n(0)]
     pub url: Option<String>,
-    /// The file in the node's state directory that has the password.
+    /// The name of its login.
     #[n(1)]
     pub secret: Option<String>,
     /// Of one in the mesh ([`MESH`]): the bytes that it may hold.
@@ -104,8 +121,21 @@ impl Uses {
 
     /// Whether nodes of the mesh keep any of it.
     pub fn needs_voters(&self) -> bool {
-        self.stores.values().any(StoreUse::is_of_mesh)
+        self.all_stores().any(StoreUse::is_of_mesh)
             || self.containers.values().any(|container| container.mesh.is_some())
+    }
+
+    /// The names of all its secrets, logins among them.
+    pub fn secret_names(&self) -> impl Iterator<Item = &String> {
+        let stores = self.all_stores().flat_map(|store| &store.secret);
+        self.secrets
+            .keys()
+            .chain(stores)
+            .chain(self.containers.values().flat_map(|container| &container.secret))
+    }
+
+    fn all_stores(&self) -> impl Iterator<Item = &StoreUse> {
+        self.stores.values().chain(self.migration.iter().map(|migration| &migration.to))
     }
 
     /// What is above its bound, and the bound.
@@ -116,6 +146,7 @@ impl Uses {
             (self.stores.len(), "stores", STORES_MAX),
             (self.containers.len(), "containers", CONTAINERS_MAX),
             (self.files.len(), "paths of files", FILES_MAX),
+            (self.secrets.len(), "secrets", SECRETS_MAX),
         ];
         let above = bounds.into_iter().find(|(len, _, max)| len > max);
         above.map(|(_, what, max)| (what, max as u64))

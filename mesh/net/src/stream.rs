@@ -29,6 +29,8 @@ pub enum StreamKind {
     Letter = 6,
     /// Bytes of an object that nodes of the mesh keep.
     Object = 7,
+    /// A request for a secret.
+    Secret = 8,
 }
 
 impl StreamKind {
@@ -41,6 +43,7 @@ impl StreamKind {
             5 => Self::Admin,
             6 => Self::Letter,
             7 => Self::Object,
+            8 => Self::Secret,
             _ => return None,
         })
     }

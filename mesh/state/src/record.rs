@@ -50,6 +50,8 @@ impl RecordKind {
     pub const JOB: Self = Self(11);
     /// A worker's receipt for a lot of the job that the key names. No record either.
     pub const RECEIPT: Self = Self(12);
+    /// Which value the secret has that the key names, by its hash. By a principal that may operate; kept.
+    pub const SECRET: Self = Self(13);
 
     /// How far records of this kind travel. What only a newer version understands stays in
     /// its zone, where its author has a node record.
@@ -61,7 +63,8 @@ impl RecordKind {
             | Self::TRUST
             | Self::CERTIFICATE
             | Self::CORDON
-            | Self::QUOTA => Scope::Mesh,
+            | Self::QUOTA
+            | Self::SECRET => Scope::Mesh,
             _ => Scope::Zone,
         }
     }

@@ -471,7 +471,8 @@ fn life(kind: RecordKind) -> Life {
         | RecordKind::TRUST
         | RecordKind::CERTIFICATE
         | RecordKind::CORDON
-        | RecordKind::QUOTA => Life::Kept,
+        | RecordKind::QUOTA
+        | RecordKind::SECRET => Life::Kept,
         // A claim, and what only a newer version understands.
         _ => Life::With(Anchor::Node),
     }

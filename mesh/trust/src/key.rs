@@ -23,6 +23,11 @@ impl SecretKey {
         self.0.to_bytes()
     }
 
+    /// The same key for X25519.
+    pub(crate) fn scalar(&self) -> Zeroizing<[u8; 32]> {
+        Zeroizing::new(self.0.to_scalar_bytes())
+    }
+
     /// The public half.
     pub fn public(&self) -> PublicKey {
         PublicKey(self.0.verifying_key().to_bytes())

@@ -53,6 +53,7 @@ mod key;
 mod release;
 mod role;
 mod rollback;
+mod sealing;
 mod text;
 mod ticket;
 mod ticket_book;
@@ -75,5 +76,6 @@ pub use release::{
 };
 pub use role::{Grant, RoleError, Roles};
 pub use rollback::{GUARD_BYTES_MAX, GUARD_ENTRIES_MAX, Noted, RollbackError, RollbackGuard};
+pub use sealing::seal;
 pub use ticket::{TICKET_TEXT_BYTES_MAX, Ticket, TicketTextError};
 pub use ticket_book::{TICKET_BOOK_BYTES_MAX, TICKET_USES_MAX, TICKETS_MAX, TicketBook, TicketError};

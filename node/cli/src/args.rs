@@ -6,6 +6,7 @@ mod job;
 mod node;
 mod quota;
 mod trust;
+mod uses;
 mod work;
 
 pub use compile::{CompileMemory, CompileTime};
@@ -14,6 +15,7 @@ pub use job::*;
 pub use node::{Forget, InterfaceArg, NodeArgs, PeerArg, ZoneArg};
 pub use quota::{QuotaCommand, QuotaListArgs, QuotaRemoveArgs, QuotaSetArgs};
 pub use trust::{GrantArgs, RevokeArgs};
+pub use uses::*;
 pub use work::*;
 
 use super::failure::Failure;
@@ -132,6 +134,12 @@ pub enum Command {
     /// List or set what all workloads of a namespace together may have
     #[command(subcommand)]
     Quota(QuotaCommand),
+    /// Set, list or delete the secrets that manifests name
+    #[command(subcommand)]
+    Secret(SecretCommand),
+    /// List where a workload keeps its data, or change that while it runs
+    #[command(subcommand)]
+    Provider(ProviderCommand),
     /// Run components to their end, over all nodes, and see what came of it
     #[command(subcommand)]
     Job(JobCommand),

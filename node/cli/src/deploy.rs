@@ -4,7 +4,7 @@ use super::args::{DeleteArgs, DeployArgs, SourceArgs};
 use super::failure::Failure;
 use super::naming::{no_workload, parts_of};
 use super::output::{self, Format};
-use super::{manifests, mentions, plan, release, rollout, uses, voters, wait};
+use super::{manifests, mentions, plan, provider, release, rollout, secret, uses, voters, wait};
 use bytes::Bytes;
 use http::StatusCode;
 use orbweave_core::messages::TopicFilter;
@@ -195,6 +195,8 @@ async fn prepare_one(
         rollout::carry_on(rollout, run_key, known, before.as_ref());
     }
     let (known_options, mut options) = (options_of(client, name).await?, file.manifest.options());
+    secret::check(client, &file.manifest.spec.uses).await?;
+    provider::carry_on(name, &known_options, &mut options)?;
     options.stores = voters::of_stores(client, name, &spec, (&known_options, &options)).await?;
     Ok(Prepared { bytes, status, known, spec, known_options, options, publisher, file, state })
 }
@@ -374,12 +376,18 @@ async fn delete_one(
     with_data: bool,
 ) -> Result<(), Failure> {
     let status: Status = client.get("/v1/status").await?;
-    let known = wanted(client, name).await?;
+    // It may be deleted already, but for its data.
+    let Some(known) = spec_of(client, name).await? else { return Err(no_workload(client, name).await) };
     // Whoever takes the name again goes by the same voters.
     let spec = WorkloadSpec { exclusive: known.exclusive, ..WorkloadSpec::deletion(known.generation + 1) };
     let mut options = WorkloadOptions::default();
+    let before = options_of(client, name).await?;
+    if let Some(uses) = before.uses.filter(|_| !with_data) {
+        provider::no_copy_under_way(name, &uses)?;
+        options.uses = Some(uses.into_swaps()).filter(|uses| !uses.is_empty());
+    }
     // The same nodes vote where the name is taken again: others would not know who voted last.
-    options.stores = options_of(client, name).await?.stores;
+    options.stores = before.stores;
     options.drops_stores = with_data.then_some(true);
     submit_with(client, operator, status.mesh, name, (&spec, &options)).await
 }

@@ -15,6 +15,7 @@ pub fn set_aside(dir: &StateDir) -> Result<Option<PathBuf>, StateDirError> {
         dir.genesis(),
         dir.certificate(),
         dir.peers(),
+        dir.sealed(),
         dir.tickets(),
         dir.token(),
         dir.key(KeyFile::Node),

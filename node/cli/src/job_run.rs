@@ -89,6 +89,7 @@ pub async fn run(client: &Client, dir: &StateDir, args: JobRunArgs) -> Result<()
     let (mut programs, mut packed) = (BTreeMap::new(), Vec::new());
     for (_, job) in &jobs {
         let program = desk.program(job, programs.get(&job.component)).await?;
+        super::secret::check(client, &job.uses).await?;
         packed.push(program.clone().with_files(&job.uses.files, &folder)?);
         programs.insert(job.component.clone(), program);
     }

@@ -32,13 +32,15 @@ mod naming;
 mod output;
 mod parse;
 mod plan;
+mod provider;
 mod push;
 mod quota;
+mod redact;
 mod release;
 mod remedy;
 mod rollout;
 mod scale;
-mod secrets;
+mod secret;
 mod settings;
 mod silence;
 mod status;
@@ -133,6 +135,8 @@ async fn dispatch(cli: Cli) -> Result<(), Failure> {
         Command::Voters(args) => voters::run(&client()?, &dir, args).await,
         Command::Rollout(command) => rollout::run(&client()?, &dir, command).await,
         Command::Quota(command) => quota::run(&client()?, &dir, command).await,
+        Command::Secret(command) => secret::run(&client()?, &dir, command).await,
+        Command::Provider(command) => provider::run(&client()?, &dir, command).await,
         Command::Job(command) => job::run(&client()?, &dir, command).await,
         Command::Cordon(args) => cordon::cordon(&client()?, &dir, args).await,
         Command::Drain(args) => cordon::drain(&client()?, &dir, args).await,

@@ -3,6 +3,7 @@
 use super::failure::Failure;
 use comfy_table::presets::NOTHING;
 use comfy_table::{Cell, Color, Table};
+use indicatif::{ProgressBar, ProgressStyle};
 use orbweave_host::api::types::{NodeState, Phase, ZoneState};
 use owo_colors::OwoColorize;
 use serde::Serialize;
@@ -157,6 +158,16 @@ pub fn table(header: &[&str], rows: Vec<Vec<Cell>>) -> String {
         text.push('\n');
     }
     text
+}
+
+/// A line that shows what is waited for, and for how long; nothing off a terminal.
+pub fn spinner() -> ProgressBar {
+    let bar = ProgressBar::new_spinner();
+    if let Ok(style) = ProgressStyle::with_template("{spinner} {msg} ({elapsed})") {
+        bar.set_style(style);
+    }
+    bar.enable_steady_tick(std::time::Duration::from_millis(100));
+    bar
 }
 
 #[cfg(test)]

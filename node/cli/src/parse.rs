@@ -29,6 +29,9 @@ const DEEDS: &[(&[&str], &[&str])] = &[
     (&["quota get", "quota show"], &["quota ls"]),
     (&["quota delete", "quota remove"], &["quota rm"]),
     (&["quota create"], &["quota set"]),
+    (&["secret create", "secret add", "secret put", "secret rotate"], &["secret set"]),
+    (&["secret get", "secret show"], &["secret ls"]),
+    (&["secret delete", "secret remove", "secret unset"], &["secret rm"]),
 ];
 
 /// What somebody may want to see a list of, and the command that has it.
@@ -39,6 +42,7 @@ const LISTS: &[(&[&str], &str)] = &[
     (&["zone", "zones"], "zones"),
     (&["job", "jobs"], "job ls"),
     (&["quota", "quotas", "namespace", "namespaces", "ns"], "quota ls"),
+    (&["secret", "secrets"], "secret ls"),
     (&["event", "events", "ev"], "events"),
 ];
 

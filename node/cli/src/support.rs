@@ -5,7 +5,7 @@ use super::args::SupportBundleArgs;
 use super::doctor;
 use super::failure::Failure;
 use super::output;
-use super::secrets::Secrets;
+use super::redact::Secrets;
 use orbweave_host::api::Client;
 use orbweave_host::state_dir::StateDir;
 use serde_json::Value;

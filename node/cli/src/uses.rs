@@ -5,7 +5,7 @@ use orbweave_core::workload::WorkloadOptions;
 use orbweave_host::api::uses::{ContainerView, StoreView, UsesView};
 use orbweave_input::manifest::quantity::Memory;
 use orbweave_input::words;
-use orbweave_model::uses::{ContainerUse, Destination, MESH, Uses};
+use orbweave_model::uses::{ContainerUse, Destination, MESH, StoreUse, Uses};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Where values of `wasi:config` stand.
@@ -21,6 +21,7 @@ pub fn in_words(options: &WorkloadOptions) -> String {
         ("keyvalue", uses.stores.keys().cloned().collect()),
         ("blobstore", uses.containers.keys().cloned().collect()),
         ("files", uses.files.keys().cloned().collect()),
+        ("secrets", uses.secrets.keys().cloned().collect()),
     ];
     let named = named.iter().filter(|(_, names)| !names.is_empty());
     let named: Vec<_> = named.map(|(what, names)| format!("{what} {}", names.join(", "))).collect();
@@ -65,6 +66,7 @@ pub fn lines(view: &UsesView) -> Vec<String> {
     lines.extend(
         view.files.iter().map(|(path, file)| format!("files {path}: {}", files_text(file.scratch_bytes))),
     );
+    lines.extend(view.secrets.iter().map(|(name, hosts)| format!("secret {name}: {}", secret_text(hosts))));
     lines
 }
 
@@ -76,20 +78,38 @@ fn fields(uses: &Uses) -> BTreeMap<String, String> {
             fields.insert(format!("spec.uses.{name}"), texts(destinations).join(", "));
         }
     }
-    fields.extend(uses.stores.iter().map(|(name, store)| {
-        let text = store_text(store.url.as_deref(), store.secret.as_deref());
-        (format!("spec.uses.keyvalue.{name}"), text)
-    }));
-    fields.extend(uses.containers.iter().map(|(name, container)| {
-        let ContainerUse { mesh, folder, s3, region, secret, .. } = container;
-        let mesh = mesh.map(words::bytes);
-        let places =
-            [("mesh ", &mesh), ("folder ", folder), ("", s3), ("region ", region), ("login ", secret)];
-        (format!("spec.uses.blobstore.{name}"), place_text(places))
-    }));
+    let (stores, containers) = (uses.stores.iter(), uses.containers.iter());
+    fields.extend(stores.map(|(name, used)| (format!("spec.uses.keyvalue.{name}"), store_provider(used))));
+    fields.extend(
+        containers.map(|(name, used)| (format!("spec.uses.blobstore.{name}"), container_provider(used))),
+    );
     let files = uses.files.iter();
     fields.extend(files.map(|(path, used)| (format!("spec.uses.files.{path}"), files_text(used.bytes_max))));
+    fields.extend(uses.secrets.iter().map(|(name, used)| {
+        let header = used.header.as_ref().map(|header| format!(", in {header}")).unwrap_or_default();
+        let plain = if used.plain_http { ", also without TLS" } else { "" };
+        (format!("spec.uses.secrets.{name}"), secret_text(&texts(&used.hosts)) + plain + &header)
+    }));
     fields
+}
+
+/// Where a store is.
+pub fn store_provider(store: &StoreUse) -> String {
+    let size = store.bytes_max.map(|bytes| format!(" {}", words::bytes(bytes)));
+    let ttl = store.lifetime_ms.map(|ms| format!(", ttl {}", words::age(ms)));
+    store_text(store.url.as_deref(), store.secret.as_deref())
+        + &size.unwrap_or_default()
+        + &ttl.unwrap_or_default()
+}
+
+/// Where a container is.
+pub fn container_provider(ContainerUse { mesh, folder, s3, region, secret, .. }: &ContainerUse) -> String {
+    let mesh = mesh.map(words::bytes);
+    place_text([("mesh ", &mesh), ("folder ", folder), ("", s3), ("region ", region), ("login ", secret)])
+}
+
+fn secret_text(hosts: &[String]) -> String {
+    if hosts.is_empty() { "its value".to_owned() } else { format!("a placeholder for {}", hosts.join(", ")) }
 }
 
 fn texts(destinations: &[Destination]) -> Vec<String> {
@@ -117,7 +137,7 @@ fn place_text(parts: [(&str, &Option<String>); 5]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use orbweave_model::uses::{FileUse, StoreUse};
+    use orbweave_model::uses::FileUse;
 
     #[test]
     fn what_is_granted_is_told_by_name_and_values_are_not() {

@@ -4,7 +4,7 @@ use super::deploy::{describe, describe_everywhere};
 use super::failure::Failure;
 use super::follow::{host_text, printable, troubles};
 use super::output::{self, colour_on_stderr, paint, phase_paint};
-use indicatif::{ProgressBar, ProgressStyle};
+use indicatif::ProgressBar;
 use orbweave_host::api::Client;
 use orbweave_host::api::event::Event;
 use orbweave_host::api::types::{Describe, InstanceView, Phase, RolloutState};
@@ -146,11 +146,7 @@ struct Progress {
 impl Progress {
     fn new() -> Self {
         // Draws on standard error, and only where that is a terminal.
-        let bar = ProgressBar::new_spinner();
-        if let Ok(style) = ProgressStyle::with_template("{spinner} {msg} ({elapsed})") {
-            bar.set_style(style);
-        }
-        bar.enable_steady_tick(Duration::from_millis(100));
+        let bar = output::spinner();
         Self { bar, shown: BTreeMap::new(), told: BTreeSet::new(), since_ms: output::now_ms() }
     }
 

@@ -14,7 +14,7 @@
 //! `catalogue` (which of them hold), `sync` (how they travel), `links` (whom to dial), `partition` (who is absent),
 //! `zones` (which slots are this zone's), `reconcile` (which workloads are evaluated, and when), `placer` (where
 //! vacant slots go), `agent` (what this node holds and runs), `leases` (exclusive work, and who votes), `registers` (stores that replicas share), [`object`] (what containers hold),
-//! `jobs`, `worker` and [`messages`]. A part
+//! [`migration`] (how a store changes its provider), [`secrets`], `jobs`, `worker` and [`messages`]. A part
 //! gets the shared `context` and a narrow view of the rest; [`Node`] routes between them.
 //!
 //! ```
@@ -41,6 +41,7 @@ mod letters;
 mod links;
 pub mod messages;
 mod messaging;
+pub mod migration;
 mod node;
 pub mod object;
 mod partition;
@@ -53,6 +54,7 @@ mod reconcile;
 mod records;
 mod registers;
 pub mod report;
+pub mod secrets;
 pub mod sky;
 mod sync;
 #[cfg(test)]
@@ -73,6 +75,6 @@ pub use protocol::{
     allotment, claim, cordon, entry, event, exclusive, io, letter, link_plan, message, node_info, quota,
     register, summary, vault, voting, workload,
 };
-pub use registers::StoreOutput;
+pub use registers::{STORE_ENTRIES, StoreOutput};
 pub use workload::{Route, WorkloadSpec};
 pub use zones::{gateway, zone};

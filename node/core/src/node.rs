@@ -21,6 +21,7 @@ mod renewal;
 mod restoring;
 mod revoking;
 mod rooms;
+mod secrets;
 mod start;
 mod submissions;
 mod sync;

@@ -197,6 +197,11 @@ impl StateDir {
         self.root.join("secrets")
     }
 
+    /// The secrets of the mesh that this node has, sealed to its key.
+    pub fn sealed(&self) -> PathBuf {
+        self.root.join("sealed")
+    }
+
     /// Compiled components.
     pub fn cache(&self) -> PathBuf {
         self.root.join("cache")

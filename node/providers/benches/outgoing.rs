@@ -1,19 +1,23 @@
-//! What an outgoing request costs beside the same one by hyper's own client, against one server on loopback:
-//! `cargo bench --workspace --bench outgoing`.
+//! What an outgoing request and a get from Redis cost beside the same by the plain clients, against servers on loopback:
+//! `cargo bench --workspace --bench outgoing` (needs `redis-server`).
 
 use bytes::Bytes;
-use criterion::{Criterion, criterion_group, criterion_main};
 use http::{Request, Response};
 use http_body_util::{BodyExt, Empty, Full};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::client::legacy::Client;
 use hyper_util::rt::{TokioExecutor, TokioIo};
+use orbweave_model::uses::StoreUse;
 use orbweave_providers::{NodeProviders, Options, Uses};
 use orbweave_wasm::Timeouts;
 use std::convert::Infallible;
-use std::hint::black_box;
-use std::time::Duration;
+use std::process::Stdio;
+use std::time::{Duration, Instant};
+
+const ROUNDS: usize = 200;
+const CALLS: usize = 200;
+const SOON: Duration = Duration::from_secs(5);
 
 async fn server() -> String {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -29,34 +33,57 @@ async fn server() -> String {
     address
 }
 
-fn outgoing(c: &mut Criterion) {
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
-    let address = runtime.block_on(server());
-    let url = format!("http://{address}/a");
-    let mut uses = Uses::default();
-    uses.http = vec![address.parse().unwrap()];
-    let mut options = Options::default();
-    options.policy.allowed = vec!["127.0.0.0/8".parse().unwrap()];
-    let providers = runtime.block_on(async { NodeProviders::new(options).grant("shop", &uses) });
-    let (ours, plain) = (providers.http.unwrap(), Client::builder(TokioExecutor::new()).build_http());
-    let mut group = c.benchmark_group("an outgoing request");
-    group.measurement_time(Duration::from_secs(10));
-    group.bench_function("of hyper's client", |b| {
-        b.to_async(&runtime).iter(|| async {
-            let request = Request::get(&url).body(Empty::<Bytes>::new()).unwrap();
-            black_box(plain.request(request).await.unwrap().into_body().collect().await.unwrap().to_bytes())
-        });
-    });
-    group.bench_function("of a workload", |b| {
-        b.to_async(&runtime).iter(|| async {
-            let body = Empty::<Bytes>::new().map_err(|e| match e {}).boxed_unsync();
-            let request = Request::get(&url).body(body).unwrap();
-            let response = ours.send(request, Timeouts::each(Duration::from_secs(5))).await.unwrap();
-            black_box(response.into_body().collect().await.unwrap().to_bytes())
-        });
-    });
-    group.finish();
+/// Prints the medians of both, which take turns so that they meet the same machine.
+async fn compare(what: &str, mut plain: impl AsyncFnMut(), mut ours: impl AsyncFnMut()) {
+    let mut times = [Vec::new(), Vec::new()];
+    for side in (0..2 * ROUNDS * CALLS).map(|call| call / CALLS % 2) {
+        let begun = Instant::now();
+        if side == 0 {
+            plain().await
+        } else {
+            ours().await
+        }
+        times[side].push(begun.elapsed());
+    }
+    let [plain, ours] = times.map(|mut times| *times.select_nth_unstable(ROUNDS * CALLS / 2).1);
+    println!(
+        "{what}: {ours:.1?}, by the plain client {plain:.1?}: {:.2} times",
+        ours.div_duration_f64(plain)
+    );
 }
 
-criterion_group!(benches, outgoing);
-criterion_main!(benches);
+#[tokio::main(worker_threads = 2)]
+async fn main() {
+    let port = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port().to_string();
+    let mut redis = tokio::process::Command::new("redis-server");
+    redis.args(["--bind", "127.0.0.1", "--save", "", "--port", &port]).stdout(Stdio::null());
+    let _redis = redis.kill_on_drop(true).spawn().expect("redis-server is installed");
+    let (address, redis_url) = (server().await, format!("redis://127.0.0.1:{port}"));
+    let (mut uses, mut store, mut options) = (Uses::default(), StoreUse::default(), Options::default());
+    store.url = Some(redis_url.clone());
+    (uses.http, uses.stores) = (vec![address.parse().unwrap()], [("default".to_owned(), store)].into());
+    options.policy.allowed = vec!["127.0.0.0/8".parse().unwrap()];
+    let providers = NodeProviders::new(options).grant("shop", &uses);
+
+    let (url, http) = (format!("http://{address}/a"), providers.http.unwrap());
+    let client = Client::builder(TokioExecutor::new()).build_http();
+    let request =
+        || Request::get(&url).body(Empty::<Bytes>::new().map_err(|e| match e {}).boxed_unsync()).unwrap();
+    let plain = async || drop(client.request(request()).await.unwrap().collect().await.unwrap());
+    let ours =
+        async || drop(http.send(request(), Timeouts::each(SOON)).await.unwrap().collect().await.unwrap());
+    compare("an outgoing request", plain, ours).await;
+
+    let (store, value) = (providers.stores.unwrap().open("default").unwrap(), Some(vec![7; 256]));
+    store.set(vec![("key".into(), value.clone())], SOON).await.unwrap();
+    let mut client =
+        redis::Client::open(redis_url).unwrap().get_multiplexed_async_connection().await.unwrap();
+    let plain = async || {
+        assert_eq!(
+            redis::cmd("GET").arg("key").query_async::<Option<Vec<u8>>>(&mut client).await.unwrap(),
+            value
+        );
+    };
+    let ours = async || assert_eq!(store.get(vec!["key".into()], SOON).await.unwrap()[0], value);
+    compare("a get from Redis", plain, ours).await;
+}

@@ -3,6 +3,7 @@
 use crate::limit;
 use crate::policy::Policy;
 use crate::resolve::Resolve;
+use crate::secrets::Secrets;
 use crate::share::{Place, Places, Share};
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -42,6 +43,7 @@ pub(crate) struct Ways {
     pub connector: Arc<dyn Connect>,
     pub policy: Policy,
     pub places: Arc<Places>,
+    pub secrets: Option<Arc<dyn Secrets>>,
 }
 
 /// The way out of one workload.
@@ -107,6 +109,11 @@ impl Exit {
     pub fn new(workload: String, ways: &Arc<Ways>) -> Self {
         let (share, told) = (Share::new(&ways.places), Mutex::default());
         Self { workload, share, ways: Arc::clone(ways), told }
+    }
+
+    /// The secrets of the mesh that this node has.
+    pub fn secrets(&self) -> Option<&dyn Secrets> {
+        self.ways.secrets.as_deref()
     }
 
     /// Tells the node's log what no guest is told. A guest may cause it as often as it likes.

@@ -7,14 +7,17 @@ use crate::limit;
 use crate::network::Tcp;
 use crate::policy::Policy;
 use crate::resolve::{Resolve, SystemResolver};
+use crate::secrets::{self, Secrets};
 use crate::share::Places;
 use crate::stores::memory::{Memory, Total};
 use crate::stores::nats::Nats;
 use crate::stores::redis::Redis;
+use crate::swap::{Binding, Peers, Switch};
 use crate::tls::Tls;
 use arc_swap::ArcSwap;
 use futures::future::BoxFuture;
 use http::{Request, Response};
+use orbweave_core::migration::Report;
 use orbweave_model::uses::{MESH, StoreUse, Uses, is_guest_path};
 use orbweave_wasm::{
     Config, Container, Containers, FileSpace, Files, HttpBody, HttpClient, HttpFailure, LookupError, Mounts,
@@ -41,7 +44,7 @@ pub trait MeshStores: Send + Sync {
 pub struct Options {
     /// Which addresses may be reached.
     pub policy: Policy,
-    /// Where the secrets are that manifests name.
+    /// Where the files of logins are that manifests name.
     pub secrets: PathBuf,
     /// Folders that workloads may use, by the names that manifests call them.
     pub folders: BTreeMap<String, PathBuf>,
@@ -57,6 +60,10 @@ pub struct Options {
     pub connections_max: usize,
     /// The stores of the mesh.
     pub mesh: Option<Arc<dyn MeshStores>>,
+    /// The secrets of the mesh.
+    pub sealed: Option<Arc<dyn Secrets>>,
+    /// The other nodes, with which a store changes its provider.
+    pub peers: Option<Arc<dyn Peers>>,
 }
 
 impl Default for Options {
@@ -71,6 +78,8 @@ impl Default for Options {
             roots: None,
             connections_max: limit::CONNECTIONS_MAX,
             mesh: None,
+            sealed: None,
+            peers: None,
         }
     }
 }
@@ -87,6 +96,7 @@ struct Shared {
     files: Option<Arc<FileSpace>>,
     memory: Arc<Total>,
     mesh: Option<Arc<dyn MeshStores>>,
+    peers: Option<Arc<dyn Peers>>,
     workloads: Mutex<BTreeMap<String, Arc<Workload>>>,
 }
 
@@ -99,8 +109,8 @@ struct Workload {
 /// What outlives a change.
 struct Lasting {
     exit: Arc<Exit>,
-    /// Its stores in memory, and what all of them hold.
-    memory: Mutex<BTreeMap<String, Arc<Memory>>>,
+    stores: Mutex<BTreeMap<String, Binding>>,
+    /// What its stores in memory hold.
     total: Arc<Total>,
 }
 
@@ -108,7 +118,7 @@ struct Granted {
     uses: Uses,
     http: Client,
     tcp: Tcp,
-    stores: BTreeMap<String, Arc<dyn Store>>,
+    stores: BTreeMap<String, Arc<Switch>>,
     containers: BTreeMap<String, Arc<dyn Container>>,
     mounts: Arc<Mounts>,
 }
@@ -116,14 +126,25 @@ struct Granted {
 impl NodeProviders {
     /// Nothing is granted yet.
     pub fn new(options: Options) -> Self {
-        let Options { policy, secrets, folders, files, resolver, connector, roots, connections_max, mesh } =
-            options;
+        let Options {
+            policy,
+            secrets,
+            folders,
+            files,
+            resolver,
+            connector,
+            roots,
+            connections_max,
+            mesh,
+            sealed,
+            peers,
+        } = options;
         let places = Arc::new(Places::new(connections_max));
-        let ways = Arc::new(Ways { resolver, connector, policy, places });
+        let ways = Arc::new(Ways { resolver, connector, policy, places, secrets: sealed });
         let memory = Arc::new(Total::new(limit::MEMORY_BYTES_ALL_MAX, None));
         let (tls, blobs, workloads) = (Arc::new(Tls::new(roots)), Blobs::new(folders), Mutex::default());
         let files = files.map(Arc::new);
-        Self(Arc::new(Shared { ways, tls, secrets, blobs, files, memory, mesh, workloads }))
+        Self(Arc::new(Shared { ways, tls, secrets, blobs, files, memory, mesh, peers, workloads }))
     }
 
     /// Grants this to a workload from now on, and no more what it had. Within a tokio runtime.
@@ -154,7 +175,7 @@ impl NodeProviders {
     fn workload(&self, name: String, uses: &Uses) -> Arc<Workload> {
         let exit = Arc::new(Exit::new(name, &self.0.ways));
         let total = Total::new(limit::MEMORY_BYTES_MAX, Some(Arc::clone(&self.0.memory)));
-        let lasting = Lasting { exit, memory: Mutex::default(), total: Arc::new(total) };
+        let lasting = Lasting { exit, stores: Mutex::default(), total: Arc::new(total) };
         let granted = ArcSwap::from_pointee(self.granted(&lasting, uses));
         Arc::new(Workload { granted, lasting })
     }
@@ -162,6 +183,25 @@ impl NodeProviders {
     /// What a workload may use now.
     pub fn uses(&self, workload: &str) -> Option<Uses> {
         self.workloads().get(workload).map(|workload| workload.granted.load().uses.clone())
+    }
+
+    /// The secrets whose values a workload reads now.
+    pub fn readable_secrets(&self, workload: &str) -> Vec<String> {
+        let Some(granted) = self.workloads().get(workload).map(|known| known.granted.load()) else {
+            return Vec::new();
+        };
+        granted
+            .uses
+            .secrets
+            .iter()
+            .filter(|(_, used)| used.hosts.is_empty())
+            .map(|(name, _)| name.clone())
+            .collect()
+    }
+
+    /// How far the migration of a workload's store is here.
+    pub fn migration(&self, workload: &str) -> Option<Report> {
+        self.workloads().get(workload)?.lasting.stores().values().find_map(Binding::report)
     }
 
     /// Looks again at what each workload may use: one for which there is nothing more has nothing, and
@@ -179,15 +219,11 @@ impl NodeProviders {
         }
     }
 
-    fn granted(&self, Lasting { exit, memory, total }: &Lasting, uses: &Uses) -> Granted {
-        let Shared { tls, secrets, blobs, mesh, .. } = &*self.0;
-        let mut memory = memory.lock().unwrap_or_else(PoisonError::into_inner);
-        memory.retain(|name, _| uses.stores.get(name).is_some_and(|store| store.url.is_none()));
-        let mut store = |name: &String, StoreUse { url, secret, .. }: &StoreUse| -> Option<Arc<dyn Store>> {
-            let Some(url) = url else {
-                let store = memory.entry(name.clone()).or_insert_with(|| Arc::new(Memory::new(total)));
-                return Some(Arc::clone(store) as _);
-            };
+    fn granted(&self, lasting: &Lasting, uses: &Uses) -> Granted {
+        let (Shared { tls, secrets, blobs, mesh, peers, .. }, Lasting { exit, total, .. }) =
+            (&*self.0, lasting);
+        let open = |name: &str, StoreUse { url, secret, .. }: &StoreUse| -> Option<Arc<dyn Store>> {
+            let Some(url) = url else { return Some(Arc::new(Memory::new(total))) };
             if url == MESH {
                 return mesh.as_ref()?.open(&exit.workload, name);
             }
@@ -199,9 +235,19 @@ impl NodeProviders {
                 _ => None,
             }
         };
-        let stores = uses.stores.iter();
+        let mut stores = lasting.stores();
+        let mut before = std::mem::take(&mut *stores);
+        for (name, used) in &uses.stores {
+            let migration = uses.migration.as_ref().filter(|migration| migration.store == *name);
+            let around = (&open as _, exit.workload.as_str(), peers.as_ref());
+            let binding = Binding::follow(before.remove(name), (name, used), migration, around);
+            stores.extend(binding.map(|binding| (name.clone(), binding)));
+        }
         Granted {
-            stores: stores.filter_map(|(name, used)| Some((name.clone(), store(name, used)?))).collect(),
+            stores: stores
+                .iter()
+                .map(|(name, binding)| (name.clone(), Arc::clone(&binding.switch)))
+                .collect(),
             containers: blobs.granted(&uses.containers, (exit, tls), secrets, mesh.as_deref()),
             http: Client::new(uses.http.clone(), exit, tls),
             tcp: Tcp::new(uses.tcp.clone(), exit),
@@ -212,6 +258,12 @@ impl NodeProviders {
 
     fn workloads(&self) -> MutexGuard<'_, BTreeMap<String, Arc<Workload>>> {
         self.0.workloads.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Lasting {
+    fn stores(&self) -> MutexGuard<'_, BTreeMap<String, Binding>> {
+        self.stores.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -231,9 +283,14 @@ impl Workload {
 
 impl Config for Workload {
     fn get(&self, key: &str) -> Option<String> {
-        self.granted.load().uses.config.get(key).cloned()
+        let uses = &self.granted.load().uses;
+        match uses.secrets.get(key) {
+            Some(used) => secrets::read(self.lasting.exit.secrets()?, key, used),
+            None => uses.config.get(key).cloned(),
+        }
     }
 
+    /// Without secrets: programs like to print this.
     fn all(&self) -> Vec<(String, String)> {
         self.granted.load().uses.config.clone().into_iter().collect()
     }
@@ -242,10 +299,16 @@ impl Config for Workload {
 impl HttpClient for Workload {
     fn send(
         &self,
-        request: Request<HttpBody>,
+        mut request: Request<HttpBody>,
         timeouts: Timeouts,
     ) -> BoxFuture<'static, Result<Response<HttpBody>, HttpFailure>> {
-        self.granted.load().http.send(request, timeouts)
+        let granted = self.granted.load();
+        if let Some(secrets) = self.lasting.exit.secrets().filter(|_| !granted.uses.secrets.is_empty())
+            && let Err(failure) = secrets::fill(secrets, &granted.uses.secrets, &mut request)
+        {
+            return Box::pin(std::future::ready(Err(failure)));
+        }
+        granted.http.send(request, timeouts)
     }
 }
 
@@ -269,7 +332,7 @@ impl Network for Workload {
 
 impl Stores for Workload {
     fn open(&self, name: &str) -> Option<Arc<dyn Store>> {
-        self.granted.load().stores.get(name).cloned()
+        self.granted.load().stores.get(name).map(Switch::open)
     }
 }
 

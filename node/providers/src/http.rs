@@ -5,6 +5,7 @@ mod error;
 mod pool;
 
 use crate::connect::{Asked, Driver, Exit};
+use crate::entered::entered;
 use crate::limit;
 use crate::share::Place;
 use crate::tls::Tls;
@@ -19,10 +20,7 @@ use hyper_util::rt::TokioIo;
 use orbweave_model::uses::Destination;
 use orbweave_wasm::{HttpBody, HttpError, HttpFailure, Timeouts};
 use pool::{Connection, Pool};
-use std::future::Future;
-use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::runtime::Handle;
 use tokio::time::timeout;
@@ -43,14 +41,14 @@ struct Shared {
 
 /// Where a request goes.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Target {
-    is_https: bool,
+pub(crate) struct Target {
+    pub is_https: bool,
     host: String,
     port: u16,
 }
 
 impl Target {
-    fn of(uri: &Uri) -> Option<Self> {
+    pub fn of(uri: &Uri) -> Option<Self> {
         let is_https = uri.scheme() == Some(&Scheme::HTTPS);
         let authority = uri.authority()?;
         // A name and a password before the host would mislead whoever reads the log.
@@ -60,6 +58,12 @@ impl Target {
             port: authority.port_u16().unwrap_or(if is_https { 443 } else { 80 }),
             host,
         })
+    }
+
+    /// Whether it is one of these.
+    pub fn is_among(&self, named: &[Destination]) -> bool {
+        let Asked { host, port, usual, .. } = self.asked(named);
+        named.iter().any(|destination| destination.is_host(host, port, usual))
     }
 
     fn asked<'a>(&'a self, named: &'a [Destination]) -> Asked<'a> {
@@ -80,32 +84,14 @@ impl Client {
         }))
     }
 
-    /// Sends one. Guests are driven by threads that know no timers, so that the runtime is entered.
+    /// Sends one.
     pub fn send(
         &self,
         request: Request<HttpBody>,
         timeouts: Timeouts,
     ) -> BoxFuture<'static, Answer<Response<HttpBody>>> {
         let shared = Arc::clone(&self.0);
-        let runtime = shared.runtime.clone();
-        let sent = Box::pin(async move { shared.exchange(request, timeouts).await });
-        Box::pin(Entered { runtime, future: sent })
-    }
-}
-
-/// A future that is polled within a runtime, by whichever thread.
-struct Entered<T> {
-    runtime: Handle,
-    future: BoxFuture<'static, T>,
-}
-
-impl<T> Future for Entered<T> {
-    type Output = T;
-
-    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<T> {
-        let runtime = self.runtime.clone();
-        let _entered = runtime.enter();
-        self.future.as_mut().poll(cx)
+        entered(&self.0.runtime, async move { shared.exchange(request, timeouts).await })
     }
 }
 
@@ -116,9 +102,8 @@ impl Shared {
         if request.method() == Method::CONNECT {
             return Err(HttpError::HttpRequestMethodInvalid.into());
         }
-        let asked = target.asked(&self.named);
-        if !self.named.iter().any(|destination| destination.is_host(asked.host, asked.port, asked.usual)) {
-            return Err(of_refusal(asked.refusal()));
+        if !target.is_among(&self.named) {
+            return Err(of_refusal(target.asked(&self.named).refusal()));
         }
         let mut request = in_origin_form(request)?;
         // One that was closed meanwhile gives the request back.

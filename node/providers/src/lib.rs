@@ -22,13 +22,16 @@
 
 mod blobs;
 mod connect;
+mod entered;
 mod grant;
 mod http;
 mod network;
 mod policy;
 mod resolve;
+mod secrets;
 mod share;
 mod stores;
+mod swap;
 mod tls;
 
 pub use blobs::Parts;
@@ -36,7 +39,9 @@ pub use connect::{Connect, SystemConnector};
 pub use grant::{MeshStores, NodeProviders, Options};
 pub use policy::Policy;
 pub use resolve::{Resolve, SystemResolver};
+pub use secrets::Secrets;
 pub use stores::Cursors;
+pub use swap::Peers;
 
 #[doc(no_inline)]
 pub use orbweave_model::uses::Uses;

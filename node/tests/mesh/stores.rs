@@ -45,6 +45,7 @@ async fn replicas_share_a_store_that_survives_a_node_and_the_workload() {
     mesh.nodes[0].deploy(&text).await;
     let next = until("a count", PATIENCE, async || visit(&mesh.nodes[0]).await).await;
     assert!(next > last, "{next} after {last}");
+    mesh.nodes[0].run(&["delete", "visits"]).await.ok();
     mesh.nodes[0].run(&["delete", "visits", "--data"]).await.ok();
     mesh.nodes[0].deploy(&text).await;
     let anew = until("a count", PATIENCE, async || visit(&mesh.nodes[0]).await).await;

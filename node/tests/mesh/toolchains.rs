@@ -167,3 +167,33 @@ async fn the_image_store_of_the_examples_shows_pictures_on_another_node_and_take
     assert_eq!(deleted.status, 200, "{}", deleted.text());
     assert_eq!(web(here, "localhost", "/images/dog.gif", "").await.unwrap().status, 404);
 }
+
+/// As AssemblyScript's allocator does: all memory above its data is its heap, also after it grew. It prints its second
+/// argument, three letters, and its own data, from buffers that it copied there.
+const TAKES_ALL_MEMORY: &str = r#"(module
+  (import "wasi_snapshot_preview1" "args_sizes_get" (func $sizes (param i32 i32) (result i32)))
+  (import "wasi_snapshot_preview1" "args_get" (func $args (param i32 i32) (result i32)))
+  (import "wasi_snapshot_preview1" "fd_write" (func $write (param i32 i32 i32 i32) (result i32)))
+  (memory (export "memory") 1 8)
+  (data (i32.const 100) " whole\n")
+  (func (export "_start")
+    (drop (call $sizes (i32.const 0) (i32.const 4)))
+    (if (i32.ne (memory.size) (memory.grow (i32.const 1))) (then unreachable))
+    (if (i32.ne (memory.grow (i32.const 8)) (i32.const -1)) (then unreachable))
+    (memory.fill (i32.const 1024) (i32.const 255) (i32.sub (i32.shl (memory.size) (i32.const 16)) (i32.const 1024)))
+    (drop (call $args (i32.const 200) (i32.const 300)))
+    (memory.copy (i32.const 70000) (i32.load (i32.const 204)) (i32.const 3))
+    (memory.copy (i32.const 70003) (i32.const 100) (i32.const 7))
+    (i32.store (i32.const 24) (i32.const 70000))
+    (i32.store (i32.const 28) (i32.const 10))
+    (drop (call $write (i32.const 1) (i32.const 16) (i32.const 2) (i32.const 8)))))"#;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_program_for_preview_1_may_take_all_its_memory_for_its_heap() {
+    let _turn = turn().await;
+    let mesh = Mesh::start(&[("n1", &[])]).await;
+    let file = mesh.root.path().join("heap.wasm");
+    std::fs::write(&file, wat::parse_str(TAKES_ALL_MEMORY).unwrap()).unwrap();
+    let said = mesh.nodes[0].run(&["job", "run", file.to_str().unwrap(), "--", "ran"]).await;
+    assert_eq!(said.ok(), "ran whole\n");
+}

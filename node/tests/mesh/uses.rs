@@ -1,14 +1,12 @@
 //! What services use of the world outside the mesh, with servers of the tests' own on loopback.
 
-use crate::support::{Mesh, Node, manifest, secs, turn, until, web};
+use crate::support::{Mesh, Node, PASSWORD, Server, manifest, secs, turn, until, web};
 use std::io::{Read, Write};
 use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt;
-use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 const PATIENCE: Duration = secs(60);
-const PASSWORD: &str = "battery-staple";
 
 /// Answers "hello" to every request, over one connection each.
 fn server() -> u16 {
@@ -103,27 +101,10 @@ async fn an_import_that_needs_a_line_in_uses_is_refused_at_once_with_that_line()
     assert!(logged.contains("INFO read-config: asked for /region"), "{logged}");
 }
 
-struct Redis(Child);
-
-impl Drop for Redis {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn replicas_on_two_nodes_share_a_store_and_nobody_is_told_its_password() {
-    let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
-    let flags = ["--bind", "127.0.0.1", "--save", "", "--requirepass", PASSWORD, "--port", &port.to_string()];
-    let _redis = match Command::new("redis-server").args(flags).stdout(Stdio::null()).spawn() {
-        Ok(process) => Redis(process),
-        Err(e) if std::env::var_os("CI").is_none() => {
-            println!("SKIPPED, nothing was tested: redis-server: {e}");
-            return;
-        }
-        Err(e) => panic!("redis-server: {e}; install it with `apt-get install redis-server`"),
-    };
+    let Some(redis) = Server::redis() else { return };
+    let port = redis.port;
     let _turn = turn().await;
     let flags: &[&str] = &["--allow-network=127.0.0.0/8"];
     let mesh = Mesh::start(&[("n1", flags), ("n2", flags)]).await;

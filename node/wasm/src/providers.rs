@@ -1,12 +1,12 @@
 //! What guests may use of the world outside the mesh, each behind a narrow trait. Who provides it is
 //! the driver's business; what is not provided is absent or denied.
 
-use crate::blobs::Containers;
+use crate::blobs::{Container, Containers};
 use crate::config_store::Config;
 use crate::files::Files;
 use crate::outbound::HttpClient;
 use crate::sockets::Network;
-use crate::stores::Stores;
+use crate::stores::{Store, Stores};
 use std::sync::Arc;
 
 /// The providers of one workload. Begin with the default, which has none.
@@ -25,4 +25,28 @@ pub struct Providers {
     pub containers: Option<Arc<dyn Containers>>,
     /// Its files.
     pub files: Option<Arc<dyn Files>>,
+}
+
+/// The stores and containers that one call has opened. It keeps them though their providers are swapped meanwhile.
+#[derive(Default)]
+pub(crate) struct Opened {
+    stores: Vec<(String, Arc<dyn Store>)>,
+    containers: Vec<(String, Arc<dyn Container>)>,
+}
+
+impl Opened {
+    pub fn store(&mut self, providers: &Providers, name: &str) -> Option<Arc<dyn Store>> {
+        once(&mut self.stores, name, || providers.stores.as_ref()?.open(name))
+    }
+
+    pub fn container(&mut self, providers: &Providers, name: &str) -> Option<Arc<dyn Container>> {
+        once(&mut self.containers, name, || providers.containers.as_ref()?.open(name))
+    }
+}
+
+fn once<T: Clone>(opened: &mut Vec<(String, T)>, name: &str, open: impl FnOnce() -> Option<T>) -> Option<T> {
+    if let Some((_, known)) = opened.iter().find(|(known, _)| known == name) {
+        return Some(known.clone());
+    }
+    open().inspect(|new| opened.push((name.to_owned(), new.clone())))
 }

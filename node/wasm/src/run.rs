@@ -2,12 +2,14 @@
 //! the rest there, and never past its deadline, nor past the end of its service.
 
 use crate::fair::Placed;
+use crate::limit;
 use crate::service::Shared;
+use rustix::time::{ClockId, clock_gettime};
 use std::cell::Cell;
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
 use std::task::Poll;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use tokio::time::{Sleep, sleep_until};
 
 /// A guest that runs to its answer.
@@ -21,14 +23,26 @@ pub(crate) enum Overdue<T> {
     Computing(#[expect(dead_code, reason = "held to be dropped")] Placed<T>),
 }
 
+/// What a guest may compute in all before it moves to the pool.
+const FIRST_SLICE: Duration = limit::EPOCH_STEP;
+
 thread_local! {
     static SLICE_USED_UP: Cell<bool> = const { Cell::new(false) };
+    /// When the first slice ends of the guest that this thread runs, in its processor time.
+    static SLICE_END: Cell<Option<Duration>> = const { Cell::new(None) };
 }
 
-/// Called from inside a guest (by its epoch deadline): it yields because its slice
-/// is over, not because it waits.
-pub(crate) fn slice_used_up() {
-    SLICE_USED_UP.set(true);
+/// Called from inside a guest, by its epoch deadline: whether it must yield. Epochs also pass while it waits for a store,
+/// a server or a processor, which uses nothing of its first slice.
+pub(crate) fn ends_slice() -> bool {
+    let is_used_up = SLICE_END.get().is_none_or(|end| processor_time() >= end);
+    SLICE_USED_UP.set(is_used_up);
+    is_used_up
+}
+
+/// What this thread has used.
+fn processor_time() -> Duration {
+    clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap_or_default()
 }
 
 enum Progress<T> {
@@ -58,14 +72,21 @@ pub(crate) async fn from_here<T: Send + 'static>(
 ) -> Result<T, Overdue<T>> {
     // Most guests answer at once and need no timer.
     let mut timer: Option<(Pin<Box<Sleep>>, Pin<Box<_>>)> = None;
+    let mut slice = FIRST_SLICE;
     let progress = poll_fn(|cx| {
         SLICE_USED_UP.set(false);
-        if let Poll::Ready(answer) = guest.as_mut().poll(cx) {
+        let slice_end = processor_time() + slice;
+        // A guest that it calls over a link runs within this poll.
+        let callers = SLICE_END.replace(Some(slice_end));
+        let polled = guest.as_mut().poll(cx);
+        SLICE_END.set(callers);
+        if let Poll::Ready(answer) = polled {
             return Poll::Ready(Progress::Answer(answer));
         }
         if SLICE_USED_UP.take() {
             return Poll::Ready(Progress::SliceUsedUp);
         }
+        slice = slice_end.saturating_sub(processor_time());
         let (timer, end) =
             timer.get_or_insert_with(|| (Box::pin(sleep_until(deadline.into())), Box::pin(shared.end())));
         let is_over = timer.as_mut().poll(cx).is_ready() || end.as_mut().poll(cx).is_ready();

@@ -9,6 +9,7 @@ use crate::log::{GuestOutput, LogStream};
 use crate::outbound::Outbound;
 use crate::output::Output;
 use crate::program::Streams;
+use crate::providers::{Opened, Providers};
 use crate::run;
 use crate::service::Shared;
 use crate::sockets::{self, SocketFiles};
@@ -40,6 +41,7 @@ struct HostState {
     /// Made when it asks for its folders, where it has any.
     files: Option<Box<InstanceFiles>>,
     swaps: SwapBytes,
+    opened: Opened,
     /// Made with the first object that it writes.
     uploads: Option<Arc<Uploads>>,
     // Most calls of a custom interface never ask for WASI.
@@ -120,6 +122,10 @@ impl State {
         &mut self.host().sockets
     }
 
+    pub(crate) fn providers(&mut self) -> (&mut Opened, &Providers) {
+        (&mut HostState::of(&mut self.host).opened, &self.service.providers)
+    }
+
     pub(crate) fn swaps(&mut self) -> &mut SwapBytes {
         &mut self.host().swaps
     }
@@ -160,8 +166,11 @@ pub(crate) fn store(service: &Arc<Shared>, deadline: Instant) -> Store<State> {
         if Instant::now() >= store.data().deadline {
             return Err(DeadlinePassed.into());
         }
-        run::slice_used_up();
-        Ok(UpdateDeadline::Yield(SLICE_STEPS))
+        Ok(if run::ends_slice() {
+            UpdateDeadline::Yield(SLICE_STEPS)
+        } else {
+            UpdateDeadline::Continue(SLICE_STEPS)
+        })
     });
     store
 }

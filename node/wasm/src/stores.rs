@@ -98,10 +98,13 @@ impl State {
         let own = service.data.as_ref().filter(|_| name == DEFAULT);
         let store = match own {
             Some(data) => Some(Arc::new(Exclusive::new(data, &service.swaps)) as Arc<dyn Store>),
-            None => service.providers.stores.as_ref().and_then(|stores| stores.open(name)),
+            None => {
+                let (opened, providers) = self.providers();
+                opened.store(providers, name)
+            }
         };
         let Some(store) = store else {
-            service
+            self.service()
                 .logs
                 .host(format!("it has no store {name:?}: name it in `uses.keyvalue` of the manifest"));
             return Err(Error::NoSuchStore);

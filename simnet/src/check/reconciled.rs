@@ -207,7 +207,8 @@ fn takes(cluster: &Cluster, i: usize, (clock, latest): (Wall, Wall), record: &Re
         | RecordKind::TRUST
         | RecordKind::CERTIFICATE
         | RecordKind::CORDON
-        | RecordKind::QUOTA => None,
+        | RecordKind::QUOTA
+        | RecordKind::SECRET => None,
         RecordKind::CLAIM => {
             let of = host.disk.about(RecordKind::NODE, None).into_iter().filter_map(|b| cluster.read(b));
             let of = of.filter(|node| node.id().author == id.author);

@@ -44,7 +44,7 @@ impl Node {
             since,
             voters: voters.unwrap_or_default(),
             is_kept_here: self.votes_on_stores(workload),
-            bytes_max: desired.uses.containers.get(container).and_then(|container| container.mesh),
+            bytes_max: desired.uses.mesh_container_bytes(container),
             read_time: call_time(desired) + READ_MARGIN,
         })
     }

@@ -224,6 +224,8 @@ impl Node {
                     self.with_catalogue(|catalogue, ctx, view| catalogue.review_quota(ctx, view, &namespace));
                 }
             }
+            // The driver looks at what workloads may use whenever routes change.
+            RecordKind::SECRET => self.ctx.emit(Output::RoutesChanged),
             _ => {}
         }
     }

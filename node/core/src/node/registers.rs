@@ -11,11 +11,11 @@ use crate::message::Message;
 use crate::node::Node;
 use crate::node::leases::votes_of;
 use crate::node_info::NodeInfo;
-use crate::object;
 use crate::register::STORE_BYTES;
 use crate::registers::view::{Others, Since, Terms, View, Voters};
 use crate::registers::{Registers, StoreOutput, choosing};
 use crate::report::MemberReport;
+use crate::{migration, object};
 use orbweave_model::uses::PROVIDES;
 use orbweave_model::{Labels, Mono, NodeId, WorkloadName, limit};
 use orbweave_state::membership::MemberState;
@@ -141,10 +141,14 @@ impl Others for Rest<'_> {
         let name = store.split('@').next()?;
         let uses = &self.catalogue.workloads().get(workload)?.uses;
         if let Some(container) = object::container_of(name) {
-            let bytes_max = uses.containers.get(container)?.mesh?;
+            let bytes_max = uses.mesh_container_bytes(container)?;
             return Some(Terms { bytes_max, lifetime: None });
         }
-        let store = uses.stores.get(name)?;
+        if name == migration::LEDGERS {
+            return Some(Terms { bytes_max: STORE_BYTES, lifetime: None });
+        }
+        // Requests that began before a swap still use the store that they opened.
+        let store = uses.mesh_store(name).or(uses.replaced.stores.get(name)).or(uses.stores.get(name))?;
         let lifetime = store.lifetime_ms.map(Duration::from_millis);
         Some(Terms { bytes_max: store.bytes_max.unwrap_or(STORE_BYTES), lifetime })
     }

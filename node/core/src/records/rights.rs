@@ -7,9 +7,11 @@ use crate::cordon::Cordon;
 use crate::node_info::NodeInfo;
 use crate::protocol::body::{self, NodeBody, WorkloadBody};
 use crate::quota::Quota;
+use crate::secrets::Secret;
 use crate::summary::Summary;
 use crate::voting::Votes;
 use crate::zones::Zones;
+use orbweave_model::uses::is_plain_name;
 use orbweave_model::{Hash, Namespace, NodeId, WorkloadName};
 use orbweave_state::record::{Record, RecordId, RecordKind};
 use orbweave_trust::{Authority, Certificate, Roles, TrustError, TrustStatement};
@@ -91,6 +93,13 @@ impl View<'_> {
                 may(Roles::ADMIT, "its author has no right to set quotas here")?;
                 key.parse::<Namespace>().map_err(|e| e.to_string())?;
                 Quota::decode(record.body()).map(drop).map_err(|e| e.to_string())
+            }
+            RecordKind::SECRET => {
+                may(Roles::OPERATE, "its author has no right to set secrets here")?;
+                if !is_plain_name(key) {
+                    return Err("a secret whose name is none".to_owned());
+                }
+                Secret::decode(record.body()).map(drop).map_err(|e| e.to_string())
             }
             RecordKind::VOTE => {
                 self.is_member(node)?;

@@ -32,6 +32,8 @@ mod round;
 pub(crate) mod view;
 mod voting;
 
+pub use voting::STORE_ENTRIES;
+
 use crate::context::Context;
 use crate::exclusive::Change;
 use crate::io::{BatchId, CommandId};

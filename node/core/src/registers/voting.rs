@@ -131,12 +131,15 @@ pub(super) fn put_promise(workload: &WorkloadName, ballot: u64) -> Write {
     Write::PutEntry { key: promise_key(workload), value }
 }
 
+/// What the keys of all entries of shared stores begin with.
+pub const STORE_ENTRIES: &str = "store ";
+
 fn promise_key(workload: &WorkloadName) -> Vec<u8> {
-    format!("store {workload}").into_bytes()
+    format!("{STORE_ENTRIES}{workload}").into_bytes()
 }
 
 pub(super) fn disk_key(workload: &WorkloadName, (store, key): &Key) -> Vec<u8> {
-    format!("store {workload}/{store} {key}").into_bytes()
+    format!("{STORE_ENTRIES}{workload}/{store} {key}").into_bytes()
 }
 
 pub(super) fn put(workload: &WorkloadName, key: &Key, ballot: Ballot, content: Content) -> Write {

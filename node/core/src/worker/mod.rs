@@ -78,6 +78,10 @@ impl Batch {
 }
 
 impl Worker {
+    pub fn ticket(&self, job: &WorkloadName) -> Option<&[u8]> {
+        self.known.get(job).map(|known| known.ticket.as_slice())
+    }
+
     /// A steward wants a batch run here.
     pub fn on_run(
         &mut self,

@@ -66,6 +66,16 @@ impl Zones {
         self.allotments.get(name)?.get(&leader)
     }
 
+    /// The zones that hold slots of a workload, or did when they were lost.
+    pub fn holding(&self, name: &WorkloadName) -> BTreeSet<&str> {
+        let is_led =
+            |zone: &str| self.summaries().any(|(node, summary)| summary.zone == zone && self.counts(node));
+        let all = self.allotments.get(name).into_iter().flatten().filter(|(leader, allotment)| {
+            !allotment.claim.ranges.is_empty() && (self.counts(**leader) || !is_led(&allotment.zone))
+        });
+        all.map(|(_, allotment)| allotment.zone.as_str()).collect()
+    }
+
     /// The allotments of a workload that count, by their leaders.
     fn allotted<'a>(&'a self, name: &WorkloadName) -> impl Iterator<Item = (NodeId, &'a Arc<Allotment>)> {
         let all = self.allotments.get(name).into_iter().flatten();

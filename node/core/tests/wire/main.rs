@@ -5,6 +5,7 @@
 mod letters;
 mod messages;
 mod registers;
+mod uses;
 mod workload;
 
 use orbweave_core::allotment::Allotment;

@@ -7,11 +7,13 @@ use super::finding::Finding;
 use super::job::JobView;
 use super::log::LogEntry;
 use super::message::QueueView;
+use super::secret::{SecretView, SetSecret};
 use super::sky::{LinkView, Sky};
 use super::types::{
     CallRequest, CallResponse, Describe, InstanceView, LogLine, NodeView, Plan, QuotaView, Status, Why,
     WorkloadRollout, WorkloadView, ZoneContent, ZoneView,
 };
+use super::uses::MigrationView;
 use bytes::Bytes;
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use orbweave_core::WorkloadSpec;
@@ -111,6 +113,18 @@ pub trait Backend: Clone + Send + Sync + 'static {
     fn store_voters(&self, workload: &WorkloadName) -> impl Future<Output = Vec<NodeId>> + Send {
         let _ = workload;
         async { Vec::new() }
+    }
+    /// How far the migration of a workload's store is on each node of this zone that runs it.
+    fn migration(&self, _workload: &WorkloadName) -> impl Future<Output = Vec<MigrationView>> + Send {
+        async { Vec::new() }
+    }
+    /// Every secret that is known, deleted ones among them.
+    fn secrets(&self) -> impl Future<Output = Vec<SecretView>> + Send {
+        async { Vec::new() }
+    }
+    /// Takes a secret in; returns once it is durable here.
+    fn set_secret(&self, _secret: SetSecret) -> impl Future<Output = Result<(), ApiError>> + Send {
+        async { Err(ApiError::refused("this node keeps no secrets")) }
     }
     /// Why a slot is where it is, or nowhere.
     fn why(&self, workload: &WorkloadName, slot: u32) -> impl Future<Output = Option<Why>> + Send;

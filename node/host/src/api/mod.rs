@@ -49,6 +49,7 @@ pub mod log;
 pub mod message;
 mod metrics;
 pub mod page;
+pub mod secret;
 pub mod server;
 pub mod sky;
 mod streams;

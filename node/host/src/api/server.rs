@@ -23,7 +23,7 @@ use http::{HeaderMap, StatusCode};
 use http_body_util::BodyExt;
 use orbweave_core::WorkloadSpec;
 use orbweave_input::manifest::quantity::{CALL_TIME_MAX, CALL_TIME_MIN, Span};
-use orbweave_model::{WorkloadName, limit};
+use orbweave_model::{WorkloadName, limit, wire};
 use serde::Deserialize;
 use std::io;
 use std::net::SocketAddr;
@@ -170,6 +170,8 @@ fn reading<B: Backend>() -> Router<Arc<Shared<B>>> {
         .route("/v1/workloads/{name}", get(describe::<B>))
         .route("/v1/workloads/{name}/why", get(why::<B>))
         .route("/v1/workloads/{name}/store-voters", get(store_voters::<B>))
+        .route("/v1/workloads/{name}/migration", get(migration::<B>))
+        .route("/v1/secrets", get(secrets::<B>))
         .route("/v1/instances", get(instances::<B>))
         .route("/v1/messages", get(messages::<B>))
         .route("/v1/jobs", get(jobs::<B>))
@@ -191,6 +193,7 @@ fn changing<B: Backend>() -> Router<Arc<Shared<B>>> {
         .route("/v1/records", post(submit::<B>).layer(DefaultBodyLimit::max(limit::RECORD_BYTES_MAX)))
         .route("/v1/jobs/{name}/ticket", get(job_ticket::<B>))
         .route("/v1/jobs/{name}/outputs/{lot}", get(output::<B>))
+        .route("/v1/secrets", post(set_secret::<B>))
         .route("/v1/blobs", post(upload::<B>))
         .route("/v1/tickets", post(ticket::<B>))
         .route("/v1/calls", post(call::<B>))
@@ -312,6 +315,24 @@ async fn store_voters<B: Backend>(
 ) -> Result<Response, ApiError> {
     let Path(name) = name.map_err(|e| ApiError::bad_request(e.body_text()))?;
     Ok(Json(api.backend.store_voters(&name).await).into_response())
+}
+
+async fn migration<B: Backend>(
+    State(api): Api<B>,
+    name: Result<Path<WorkloadName>, PathRejection>,
+) -> Result<Response, ApiError> {
+    let Path(name) = name.map_err(|e| ApiError::bad_request(e.body_text()))?;
+    Ok(Json(api.backend.migration(&name).await).into_response())
+}
+
+async fn secrets<B: Backend>(State(api): Api<B>) -> Response {
+    Json(api.backend.secrets().await).into_response()
+}
+
+async fn set_secret<B: Backend>(State(api): Api<B>, body: Bytes) -> Result<StatusCode, ApiError> {
+    let secret = wire::decode_open("a secret", &body, limit::RECORD_BYTES_MAX);
+    api.backend.set_secret(secret.map_err(|e| ApiError::bad_request(e.to_string()))?).await?;
+    Ok(StatusCode::CREATED)
 }
 
 async fn spec<B: Backend>(

@@ -25,6 +25,9 @@ pub struct UsesView {
     /// Its folders and files by the paths that guests know.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub files: BTreeMap<String, FileView>,
+    /// Its secrets, each with the hosts that see it; without any it reads the value itself.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub secrets: BTreeMap<String, Vec<String>>,
 }
 
 /// A key-value store.
@@ -34,7 +37,7 @@ pub struct StoreView {
     /// Its server; none for one in the memory of each node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub url: Option<String>,
-    /// The name of its login, which is in a file on each node.
+    /// The name of its login.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret: Option<String>,
 }
@@ -55,7 +58,7 @@ pub struct ContainerView {
     /// The region of the bucket.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub region: Option<String>,
-    /// The name of its login, which is in a file on each node.
+    /// The name of its login.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret: Option<String>,
 }
@@ -67,4 +70,45 @@ pub struct FileView {
     /// What a scratch folder may hold; none for files of the component, which are only read.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub scratch_bytes: Option<u64>,
+}
+
+/// How far the migration of a store is on one node that runs its workload.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct MigrationView {
+    /// The node's name.
+    pub node: String,
+    /// How far it is.
+    pub state: MigrationState,
+    /// Keys that are copied, by all nodes.
+    pub keys: u64,
+    /// Their values.
+    pub bytes: u64,
+    /// The longest time for which this node held operations back.
+    pub paused_ms: u64,
+    /// What is wrong.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub why: Option<String>,
+}
+
+/// The states of a migration, in their order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
+pub enum MigrationState {
+    /// The node is not alive.
+    Down,
+    /// It did not answer, or has not heard of it.
+    #[default]
+    Unknown,
+    /// It tries the providers.
+    Checking,
+    /// It can use them.
+    Checked,
+    /// It waits for the other nodes.
+    Gathering,
+    /// Keys are copied.
+    Copying,
+    /// The old provider holds.
+    Cancelled,
+    /// The new provider holds.
+    Moved,
 }

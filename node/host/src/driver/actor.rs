@@ -22,7 +22,6 @@ use orbweave_core::{ExecutorEvent, Input, Node, StoreOutput};
 use orbweave_model::uses::Uses;
 use orbweave_model::{NodeId, Now, Wall, WorkloadName};
 use orbweave_net::{NetEvent, PeerAddress, StreamKind};
-use orbweave_providers::NodeProviders;
 use orbweave_wasm::Runtime;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -88,7 +87,6 @@ pub struct Actor {
     /// Messages that are not durable yet.
     publishers: BTreeMap<CommandId, Publisher>,
     messages: Messages,
-    providers: NodeProviders,
     command_count: u64,
     clock: Clock,
     routes_changed: bool,
@@ -102,7 +100,7 @@ impl Actor {
         node: Node,
         handle: NodeHandle,
         (writer, disk): (Writer, watch::Receiver<Progress>),
-        (runtime, providers): (Arc<Runtime>, NodeProviders),
+        runtime: Arc<Runtime>,
         clock: Clock,
     ) -> std::io::Result<Self> {
         let inbox = handle.inbox().clone();
@@ -112,7 +110,7 @@ impl Actor {
             services.remove_service(instance);
             lent.end(instance)
         };
-        let given = (running.clone(), messages.clone(), providers.clone());
+        let given = (running.clone(), messages.clone());
         Ok(Self {
             node,
             writer,
@@ -121,8 +119,7 @@ impl Actor {
             reported: 0,
             refusal: None,
             executor: Executor::new(Arc::clone(&runtime), handle.clone(), given),
-            lots: Lots::new(runtime, handle.clone(), providers.clone()),
-            providers,
+            lots: Lots::new(runtime, handle.clone()),
             streams: SyncStreams::new(handle.net().clone(), inbox),
             commands: BTreeMap::new(),
             operations: BTreeMap::new(),
@@ -319,9 +316,9 @@ impl Actor {
             let is_deleted = self.node.workload(&workload).is_some_and(|report| report.spec.deleted);
             is_deleted && self.handle.local_service(&workload).is_some()
         };
-        match self.node.uses_of(&workload)? {
-            uses if uses.is_empty() && ends() => self.providers.uses(name),
-            uses => Some(Uses::clone(uses)),
+        match self.node.uses_of(&workload) {
+            None if ends() => self.handle.providers().uses(name),
+            uses => uses.map(|uses| Uses::clone(uses)),
         }
     }
 
@@ -407,7 +404,7 @@ impl Actor {
         if std::mem::take(&mut self.routes_changed) {
             self.handle.gate().set_components(self.node.components());
             self.handle.set_routes(view::route_table(&self.node));
-            self.providers.review(|name| self.uses_of(name));
+            self.handle.providers().review(|name| self.uses_of(name));
         }
     }
 }

@@ -7,7 +7,7 @@ use super::disk::room_for;
 use super::handle::NodeHandle;
 use super::leases::Running;
 use super::messaging::Messages;
-use super::{compiling, health, links};
+use super::{compiling, health, links, secrets};
 use crate::api::log::LogEntry;
 use crate::api::types;
 use crate::driver::actor::wall_now;
@@ -15,9 +15,10 @@ use orbweave_core::io::Start;
 use orbweave_core::{ExecutorEvent, Input};
 use orbweave_model::uses::Uses;
 use orbweave_model::{Hash, InstanceId, NodeId};
-use orbweave_providers::NodeProviders;
 use orbweave_trust::Release;
-use orbweave_wasm::{Data, HostBindings, InstanceLimits, Loaded, LogChunkSink, LogStream, Runtime, Service};
+use orbweave_wasm::{
+    Data, HostBindings, InstanceLimits, Loaded, LogChunkSink, LogStream, Providers, Runtime, Service,
+};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -40,20 +41,19 @@ pub struct Executor {
     starting: BTreeMap<InstanceId, (AbortHandle, Arc<AtomicBool>)>,
     exclusive: Running,
     messages: Messages,
-    providers: NodeProviders,
 }
 
 /// What an instance is given beside its own.
-type Given = (Running, Messages, NodeProviders, Arc<Uses>);
+type Given = (Running, Messages, Providers, Arc<Uses>);
 
 impl Executor {
     /// Nothing runs yet.
     pub fn new(
         runtime: Arc<Runtime>,
         handle: NodeHandle,
-        (exclusive, messages, providers): (Running, Messages, NodeProviders),
+        (exclusive, messages): (Running, Messages),
     ) -> Self {
-        Self { runtime, handle, starting: BTreeMap::new(), exclusive, messages, providers }
+        Self { runtime, handle, starting: BTreeMap::new(), exclusive, messages }
     }
 
     /// Brings a component here, unless it is.
@@ -82,7 +82,9 @@ impl Executor {
         let instance = start.instance;
         let (runtime, handle) = (Arc::clone(&self.runtime), self.handle.clone());
         let running = self.exclusive.clone();
-        let given = (running.clone(), self.messages.clone(), self.providers.clone(), uses);
+        // Now, and not once it is compiled: by then a later record may have granted something else.
+        let providers = handle.providers().grant(start.workload.as_str(), &uses);
+        let given = (running.clone(), self.messages.clone(), providers, uses);
         let stopped = Arc::new(AtomicBool::new(false));
         let stop = Arc::clone(&stopped);
         let task = tokio::spawn(async move {
@@ -190,7 +192,8 @@ async fn run(
     (bindings.links, bindings.data) = (&links, data);
     // Which topics it may use, the node says message by message: that changes while it runs.
     bindings.messaging = Some(messages.of(handle, &start.workload));
-    bindings.providers = providers.grant(start.workload.as_str(), uses);
+    bindings.providers = providers.clone();
+    secrets::for_replica(handle, uses).await?;
     let service = runtime
         .start_with(&loaded, limits, start.env.clone(), Arc::new(|_| {}), bindings)
         .map_err(|e| e.to_string())?;
@@ -223,7 +226,9 @@ async fn run(
 
 fn log_sink(handle: &NodeHandle, start: &Start) -> LogChunkSink {
     let (handle, workload, instance) = (handle.clone(), start.workload.clone(), start.instance);
-    Arc::new(move |chunk| {
+    Arc::new(move |mut chunk| {
+        let secrets = handle.providers().readable_secrets(workload.as_str());
+        chunk.bytes = handle.keyring().hide(secrets.iter(), chunk.bytes);
         let line = types::LogLine {
             at_ms: wall_now().0,
             node: handle.id(),

@@ -213,6 +213,10 @@ impl Gate for NodeGate {
                 tokio::spawn(letters::receive(handle.inbox().clone(), peer, recv));
                 None
             }
+            (StreamKind::Secret, Some(handle)) => {
+                tokio::spawn(super::secrets::serve(handle.clone(), stream));
+                None
+            }
             (StreamKind::Object, Some(handle)) => {
                 let IncomingStream { peer, send, recv, .. } = stream;
                 tokio::spawn(objects::serve(handle.clone(), peer, send, recv));

@@ -17,7 +17,6 @@ use orbweave_core::job::pack::{Inputs, TaskOutput};
 use orbweave_core::job::ticket::{OUTPUTS_BYTES_MAX, Pack};
 use orbweave_input::words;
 use orbweave_model::WorkloadName;
-use orbweave_providers::NodeProviders;
 use orbweave_wasm::{
     CallError, HostBindings, InstanceLimits, Output, OutputError, Program, Runtime, Service, Stdio, Written,
 };
@@ -45,13 +44,12 @@ pub struct Lots {
     handle: NodeHandle,
     running: BTreeMap<(WorkloadName, u32), AbortHandle>,
     ready: Ready,
-    providers: NodeProviders,
 }
 
 impl Lots {
     /// None yet.
-    pub fn new(runtime: Arc<Runtime>, handle: NodeHandle, providers: NodeProviders) -> Self {
-        Self { runtime, handle, running: BTreeMap::new(), ready: Ready::default(), providers }
+    pub fn new(runtime: Arc<Runtime>, handle: NodeHandle) -> Self {
+        Self { runtime, handle, running: BTreeMap::new(), ready: Ready::default() }
     }
 
     /// Runs a lot, and tells the node what came of it.
@@ -60,11 +58,10 @@ impl Lots {
         let key = (lot.job.clone(), lot.lot);
         let (runtime, handle, ready) = (Arc::clone(&self.runtime), self.handle.clone(), self.ready.clone());
         let here = ready.lot(lot.identity);
-        let providers = self.providers.clone();
         let task = tokio::spawn(async move {
             let _here = here;
             let (job, number) = (lot.job.clone(), lot.lot);
-            let outcome = run(&runtime, &handle, (&ready, &providers), lot).await;
+            let outcome = run(&runtime, &handle, &ready, lot).await;
             let _ = handle.inbox().send(Message::Input(Input::Lot { job, lot: number, outcome })).await;
         });
         self.running.insert(key, task.abort_handle());
@@ -86,10 +83,11 @@ impl Lots {
 async fn run(
     runtime: &Arc<Runtime>,
     handle: &NodeHandle,
-    given: (&Ready, &NodeProviders),
+    ready: &Ready,
     lot: RunLot,
 ) -> Result<LotOutput, String> {
-    let service = program(runtime, handle, given, &lot).await?;
+    let service = program(runtime, handle, ready, &lot).await?;
+    let _secrets = super::secrets::for_job(handle, &lot.job, &lot.uses).await?;
     let inputs = match &lot.input {
         LotInput::None => vec![TaskInput::from(Bytes::new()); lot.tasks.len()],
         LotInput::Given(pack) => {
@@ -154,7 +152,7 @@ async fn fetched(handle: &NodeHandle, pack: Pack, lot: &RunLot) -> Result<(), St
 async fn program(
     runtime: &Arc<Runtime>,
     handle: &NodeHandle,
-    (ready, providers): (&Ready, &NodeProviders),
+    ready: &Ready,
     lot: &RunLot,
 ) -> Result<Service, String> {
     let statement = lot.release.statement();
@@ -175,7 +173,7 @@ async fn program(
         concurrent: orbweave_wasm::limit::INSTANCES_MAX,
     };
     let mut bindings = HostBindings::default();
-    bindings.providers = providers.grant_job(lot.job.as_str(), &lot.uses);
+    bindings.providers = handle.providers().grant_job(lot.job.as_str(), &lot.uses);
     let service = runtime
         .start_with(&loaded, limits, Vec::new(), Arc::new(|_| {}), bindings)
         .map_err(|e| e.to_string())?;

@@ -27,10 +27,12 @@ mod leases;
 mod letters;
 mod links;
 mod messaging;
+mod migration;
 mod objects;
 mod options;
 mod queues;
 mod relay;
+mod secrets;
 mod shares;
 mod sky;
 mod storage;
@@ -195,6 +197,9 @@ async fn run_node(
     let (inbox, messages) = mpsc::channel(INBOX);
     let shared = SharedStores::new(inbox.clone());
     provide.mesh = Some(Arc::new(shared.clone()));
+    provide.peers = Some(Arc::new(shared.clone()));
+    let keyring = secrets::Keyring::open(dir.clone(), key_again(&key));
+    provide.sealed = Some(Arc::new(keyring.clone()));
     let providers = NodeProviders::new(provide);
     let front = Front {
         http: listen(options.http()).await?,
@@ -259,6 +264,8 @@ async fn run_node(
         started,
         seed: u64::from_le_bytes(random_bytes().map_err(DriverError::Random)?),
         objects: objects::Files::open(dir.objects()),
+        keyring,
+        providers,
     });
     shared.begin(handle.clone());
     gate.serve_streams_for(handle.clone());
@@ -267,10 +274,10 @@ async fn run_node(
         let _ = inbox.send(Message::Input(input)).await;
     }
     let writer = Writer::spawn(storage, store_file);
-    let actor =
-        Actor::new(node, handle.clone(), writer, (runtime, providers), clock).map_err(DriverError::Thread)?;
+    let actor = Actor::new(node, handle.clone(), writer, runtime, clock).map_err(DriverError::Thread)?;
     let ingress = tokio::spawn(front::serve_front(handle.clone(), front));
     tokio::spawn(doctor::watch(handle.clone()));
+    tokio::spawn(secrets::watch(handle.clone()));
     tokio::spawn(objects::watch(handle.clone()));
     if let Some(links) = links {
         tokio::spawn(links.follow(handle.clone()));

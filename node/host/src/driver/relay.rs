@@ -6,12 +6,13 @@
 //! A request is a head (see [`frame`]); the answer is a body of chunks, each one JSON
 //! object. A chunk of one line feed ends what is remembered; what follows is new.
 
-use super::{NodeHandle, asking, beyond, doctor, holders, journal};
+use super::{NodeHandle, asking, beyond, doctor, holders, journal, migration};
 use crate::api::backend::{Backend, Elsewhere, Source};
 use crate::api::line::Missing;
 use crate::api::log::LogEntry;
 use bytes::Bytes;
 use minicbor::{Decode, Encode};
+use orbweave_core::migration::Report;
 use orbweave_ingress::frame;
 use orbweave_model::{NodeId, WorkloadName};
 use orbweave_net::{RecvStream, SendStream, StreamKind};
@@ -49,7 +50,8 @@ static READERS: Semaphore = Semaphore::const_new(READERS_MAX);
 struct Request {
     /// 1: logs, 2: events, 3: the job of this name, 4: all jobs, 5: whether the
     /// reader can be reached, 6: how the replicas are that the node holds, and what can be called of this
-    /// workload, 7: what is in its zone, 8: what is in the others. Others are refused.
+    /// workload, 7: what is in its zone, 8: what is in the others, 9: how far the migration of this
+    /// workload's store is. Others are refused.
     #[n(0)]
     what: u8,
     #[n(1)]
@@ -89,21 +91,26 @@ async fn answer(
         }
         3 => asking::answer(handle, send, Some(&workload)).await,
         4 => asking::answer(handle, send, None).await,
-        5 => {
-            let word = frame::head_bytes(&doctor::answer(handle, peer).await?, REQUEST_BYTES_MAX);
-            send.write_all(&word.ok_or_else(|| io::Error::other("the answer is too long"))?).await?;
-            send.finish()
-        }
+        5 => reply(send, doctor::answer(handle, peer).await?, REQUEST_BYTES_MAX).await,
         6 => holders::answer(handle, send, &workload).await,
-        7 | 8 => {
-            let told = beyond::answer(handle, what == 8).await;
-            let head = frame::head_bytes(&told, beyond::ANSWER_BYTES_MAX);
-            timeout(PATIENCE, send.write_all(&head.ok_or_else(|| io::Error::other("it is too much"))?))
-                .await??;
-            send.finish()
-        }
+        7 | 8 => reply(send, beyond::answer(handle, what == 8).await, beyond::ANSWER_BYTES_MAX).await,
+        9 => reply(send, migration::own(handle, &workload), migration::ANSWER_BYTES_MAX).await,
         _ => frame::close_body(send, false).await,
     }
+}
+
+/// Answers with one head.
+async fn reply(send: &mut SendStream, head: impl Encode<()>, bytes_max: usize) -> io::Result<()> {
+    let head =
+        frame::head_bytes(&head, bytes_max).ok_or_else(|| io::Error::other("the answer is too long"))?;
+    timeout(PATIENCE, send.write_all(&head)).await??;
+    send.finish()
+}
+
+/// How far the migration of a workload's store is on a node.
+pub async fn ask_migration(handle: &NodeHandle, node: NodeId, workload: &WorkloadName) -> io::Result<Report> {
+    let mut recv = question(handle, node, 9, Some(workload)).await?;
+    frame::read_sole_head("what a node says of a migration", &mut recv, migration::ANSWER_BYTES_MAX).await
 }
 
 /// What a node has of one job, or of all that it looks after.

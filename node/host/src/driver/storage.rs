@@ -1,6 +1,7 @@
 //! The store on disk (redb): records by identity, and what the node must know of
 //! itself. A batch is one transaction, durable before it is reported.
 
+mod log;
 mod place;
 mod waiting;
 mod writer;
@@ -9,8 +10,8 @@ pub use place::StoreFile;
 pub use writer::{Progress, Refusal, Writer};
 
 use super::disk;
-use orbweave_core::Restored;
 use orbweave_core::io::Write;
+use orbweave_core::{Restored, STORE_ENTRIES};
 use redb::{Builder, Database, ReadableDatabase, ReadableTable, StorageBackend, TableDefinition};
 use std::path::{Path, PathBuf};
 
@@ -48,6 +49,10 @@ impl<E: Into<redb::Error>> From<E> for StorageError {
 
 fn folder_of(path: &Path) -> &Path {
     path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."))
+}
+
+fn is_logged(key: &[u8]) -> bool {
+    key.starts_with(STORE_ENTRIES.as_bytes())
 }
 
 fn builder() -> Builder {
@@ -100,6 +105,7 @@ impl Storage {
             create.open_table(OWN)?;
             create.open_table(RELEASES)?;
             create.open_table(ENTRIES)?;
+            create.open_table(log::LOG)?;
         }
         create.commit()?;
         let read = database.begin_read()?;
@@ -110,9 +116,12 @@ impl Storage {
         for entry in read.open_table(RELEASES)?.iter()? {
             restored.releases.push(entry?.1.value().to_vec());
         }
+        let mut entries = log::latest(&read.open_table(log::LOG)?)?;
         for entry in read.open_table(ENTRIES)?.iter()? {
-            restored.entries.push(entry?.1.value().to_vec());
+            let (key, value) = entry?;
+            entries.entry(key.value().to_vec()).or_insert_with(|| Some(value.value().to_vec()));
         }
+        restored.entries = entries.into_values().flatten().collect();
         restored.own = read.open_table(OWN)?.get(OWN_KEY)?.map(|value| value.value().to_vec());
         drop(read);
         Ok((Self { database }, restored))
@@ -126,6 +135,7 @@ impl Storage {
             let mut own = transaction.open_table(OWN)?;
             let mut releases = transaction.open_table(RELEASES)?;
             let mut entries = transaction.open_table(ENTRIES)?;
+            let mut logged = Vec::new();
             for write in writes {
                 match write {
                     Write::PutRecord { key, value } => {
@@ -140,6 +150,11 @@ impl Storage {
                     Write::PutRelease { key, value } => {
                         releases.insert(key.as_slice(), value.as_slice())?;
                     }
+                    // Only these: the first release knows neither them nor the log, and reads all others.
+                    Write::PutEntry { key, value } if is_logged(key) => {
+                        logged.push((&key[..], Some(&value[..])))
+                    }
+                    Write::DropEntry { key } if is_logged(key) => logged.push((&key[..], None)),
                     Write::PutEntry { key, value } => {
                         entries.insert(key.as_slice(), value.as_slice())?;
                     }
@@ -148,6 +163,7 @@ impl Storage {
                     }
                 }
             }
+            log::append(&transaction, &mut entries, logged)?;
         }
         transaction.commit()?;
         Ok(())

@@ -5,11 +5,13 @@ use super::actor::{Inbox, Message};
 use super::handle::NodeHandle;
 use super::objects::MeshContainer;
 use crate::api::types::StoresView;
+use crate::state_dir::random_bytes;
 use futures::FutureExt;
 use orbweave_core::Node;
+use orbweave_core::migration::{Member, Writers};
 use orbweave_core::register::{StoreOperation, StoreOutcome, StoreRequest};
 use orbweave_model::WorkloadName;
-use orbweave_providers::{Cursors, MeshStores};
+use orbweave_providers::{Cursors, MeshStores, Peers};
 use orbweave_wasm::{Container, KeyPage, Later, Store};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
@@ -32,6 +34,27 @@ impl SharedStores {
     /// The node runs.
     pub fn begin(&self, handle: NodeHandle) {
         let _ = self.handle.set(handle);
+    }
+
+    fn ask<T: Send + 'static>(&self, question: impl FnOnce(&Node) -> Option<T> + Send + 'static) -> Later<T> {
+        let handle = self.handle.get().cloned();
+        async move { handle?.ask(question).await? }
+            .map(|answer| answer.ok_or("the node is stopping".into()))
+            .boxed()
+    }
+}
+
+impl Peers for SharedStores {
+    fn me(&self) -> Later<Member> {
+        self.ask(|node| {
+            let (life, name) = (u64::from_le_bytes(random_bytes().ok()?), node.name(node.id()));
+            Some(Member { node: node.id(), life, name, zone: node.zone().to_owned(), is_ready: false })
+        })
+    }
+
+    fn writers(&self, workload: &str) -> Later<Writers> {
+        let workload = workload.parse().ok();
+        self.ask(move |node| Some(node.writers(&workload?)))
     }
 }
 

@@ -44,5 +44,6 @@ pub fn view(node: &Node, workload: &WorkloadName) -> Option<UsesView> {
         keyvalue: stores.collect(),
         blobstore: containers.collect(),
         files: files.collect(),
+        secrets: uses.secrets.iter().map(|(name, used)| (name.clone(), texts(&used.hosts))).collect(),
     })
 }

@@ -80,7 +80,7 @@ pub fn check(
 /// What imports lack that this grants.
 pub fn granted(uses: &Uses) -> Vec<Lacking> {
     let granted = [
-        (uses.config.is_empty(), Lacking::Config),
+        (uses.config.is_empty() && uses.secrets.is_empty(), Lacking::Config),
         (uses.keyvalue.is_empty(), Lacking::Data),
         (uses.blobstore.is_empty(), Lacking::Containers),
     ];
@@ -97,7 +97,21 @@ pub fn conditions(uses: &Uses, requires: &Selector) -> Result<Selector, Failure>
 
 /// Refuses what a manifest grants to a component that has no use for it: one of the two is not what was meant.
 pub fn idle_uses(interfaces: &Interfaces, uses: &Uses) -> Result<(), Failure> {
-    let granted: [(&str, bool, &[&str]); 6] = [
+    for (name, secret) in &uses.secrets {
+        if uses.config.contains_key(name) {
+            return Err(
+                Failure::new(format!("{name} is both in `uses.config` and a secret")).fix("leave one out")
+            );
+        }
+        if let Some(host) = secret.hosts.first().filter(|_| uses.http.is_empty()) {
+            return Err(Failure::new(format!(
+                "the secret {name} is for requests, and `uses.http` allows none"
+            ))
+            .fix(format!("add `http: [\"{host}\"]`")));
+        }
+    }
+    let granted: [(&str, bool, &[&str]); 7] = [
+        ("secrets", uses.secrets.values().all(|secret| !secret.hosts.is_empty()), &["wasi:config/store"]),
         ("config", uses.config.is_empty(), &["wasi:config/store"]),
         ("http", uses.http.is_empty(), &["wasi:http/outgoing-handler", "wasi:http/client"]),
         ("tcp", uses.tcp.is_empty(), &["wasi:sockets/tcp", "wasi:sockets/types"]),

@@ -53,7 +53,7 @@ pub struct Bucket {
     #[serde(default)]
     #[schemars(regex(pattern = NAME_PATTERN))]
     pub region: Option<String>,
-    /// The file with its login in the folder `secrets` of each node's state directory.
+    /// The secret with its login: `orbweave secret set NAME`.
     #[serde(default)]
     #[schemars(regex(pattern = NAME_PATTERN))]
     pub secret: Option<String>,
@@ -236,7 +236,7 @@ mod tests {
             (
                 "{ images: { s3: \"https://k:battery@host/b\" } }",
                 "blobstore.images.s3",
-                "a file that `secret` names",
+                "the secret that `secret` names",
             ),
             ("{ images: { s3: \"s3://b\" } }", "blobstore.images.s3", "write https://"),
             ("{ images: { bucket: b } }", "blobstore.images", "unknown field `bucket`"),

@@ -4,10 +4,11 @@ use super::containers::{ContainerSource, blobstore};
 use super::field::{EnvValue, parsed_list, parsed_option};
 use super::files::{FileSource, files};
 use super::quantity::{Memory, Span};
+use super::secrets::{NO_SECRET_NAME, SecretSource, secrets};
 use orbweave_core::register::STORE_BYTES_MAX;
 use orbweave_model::uses::{
     CONFIG_MAX, CONTAINERS_MAX, DESTINATIONS_MAX, Destination, FILES_MAX, HAS_FILES, HAS_FOLDER, MESH,
-    PROVIDES, STORES_MAX, StoreUse, Uses as Agreed, is_plain_name,
+    PROVIDES, SECRETS_MAX, STORES_MAX, SecretUse, StoreUse, Uses as Agreed, is_plain_name,
 };
 use orbweave_model::{LabelError, NatsUrl, Selector, StoreUrl};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
@@ -56,6 +57,10 @@ pub struct Uses {
     #[serde(deserialize_with = "files")]
     #[schemars(with = "BTreeMap<String, FileSource>", extend("maxProperties" = FILES_MAX))]
     pub files: BTreeMap<String, FileSource>,
+    /// Its secrets, which `wasi:config` answers by name. Only nodes that may run it have them.
+    #[serde(deserialize_with = "secrets")]
+    #[schemars(with = "Vec<SecretSource>", length(max = SECRETS_MAX))]
+    pub secrets: BTreeMap<String, SecretUse>,
 }
 
 /// Where a key-value store is.
@@ -136,7 +141,7 @@ pub struct StoreServer {
     /// A bucket of JetStream: `nats://nats.example.com:4222/BUCKET`, `tls://` for TLS.
     #[schemars(regex(pattern = r"^(nats|tls)://[^\s/@]+/[A-Za-z0-9_-]+$"))]
     pub nats: Option<String>,
-    /// The file with its login in the folder `secrets` of each node's state directory.
+    /// The secret with its login: `orbweave secret set NAME`.
     #[schemars(regex(pattern = NAME_PATTERN))]
     pub secret: Option<String>,
 }
@@ -179,7 +184,7 @@ impl Uses {
     /// As the mesh agrees on it; none where nothing is asked for.
     pub fn as_agreed(&self) -> Option<Agreed> {
         let mut agreed = Agreed::default();
-        agreed.config = self.config.clone();
+        (agreed.config, agreed.secrets) = (self.config.clone(), self.secrets.clone());
         (agreed.http, agreed.tcp) = (self.http.clone(), self.tcp.clone());
         let stores = self.keyvalue.iter();
         agreed.stores = stores.map(|(name, source)| (name.clone(), source.as_agreed())).collect();
@@ -192,7 +197,8 @@ impl Uses {
 }
 
 impl StoreSource {
-    fn as_agreed(&self) -> StoreUse {
+    /// As the mesh agrees on it.
+    pub fn as_agreed(&self) -> StoreUse {
         let mut used = StoreUse::default();
         match self {
             Self::Memory => {}
@@ -275,7 +281,7 @@ fn config<'de, D: Deserializer<'de>>(d: D) -> Result<BTreeMap<String, String>, D
     Ok(values.into_iter().map(|(name, value)| (name, value.0)).collect())
 }
 
-fn http<'de, D: Deserializer<'de>>(d: D) -> Result<Vec<Destination>, D::Error> {
+pub(super) fn http<'de, D: Deserializer<'de>>(d: D) -> Result<Vec<Destination>, D::Error> {
     let destinations = parsed_list::<Destination, D>(d)?.unwrap_or_default();
     if destinations.len() > DESTINATIONS_MAX {
         let given = destinations.len();
@@ -330,10 +336,7 @@ where
 
 pub(super) fn secret<'de, D: Deserializer<'de>>(d: D) -> Result<Option<String>, D::Error> {
     match Option::<String>::deserialize(d)? {
-        // Somebody may have written the password itself.
-        Some(name) if !is_plain_name(&name) => Err(D::Error::custom(
-            "this is no name of a file: 1 to 63 letters, digits, '-', '_' and '.'; the password stands in that file",
-        )),
+        Some(name) if !is_plain_name(&name) => Err(D::Error::custom(NO_SECRET_NAME)),
         name => Ok(name),
     }
 }
@@ -394,6 +397,10 @@ keyvalue: { default: memory, sessions: { redis: \"redis://cache.internal:6379\",
             ("http: [\"https://api.example.com/v1\"]", "1:8: http[0]", "write api.example.com"),
             ("http: [a, \"*\"]", "1:11: http[1]", "write `*.example.com`"),
             ("tcp: [db.internal]", "tcp", "write `db.internal:5432`"),
+            ("secrets: [token=battery]", "secrets", "`orbweave secret set NAME`"),
+            ("secrets: [a, { name: a, hosts: [b] }]", "secrets", "named twice"),
+            ("secrets: [{ name: a, hosts: [] }]", "secrets", "`hosts` names none"),
+            ("secrets: [{ name: a, value: battery }]", "secrets[0]", "unknown field `value`"),
             ("sockets: [a]", "1:1", "unknown field `sockets`"),
             ("keyvalue: { default: disk }", "keyvalue.default", "write `mesh`"),
             ("keyvalue: { a/b: memory }", "keyvalue", "no name of a store"),
@@ -406,7 +413,7 @@ keyvalue: { default: memory, sessions: { redis: \"redis://cache.internal:6379\",
             (
                 "keyvalue: { s: { redis: \"redis://:battery@cache\" } }",
                 "keyvalue.s.redis",
-                "a file that `secret` names",
+                "the secret that `secret` names",
             ),
             ("keyvalue: { s: \"redis://:battery@cache\" }", "keyvalue.s", "write `mesh`"),
             (

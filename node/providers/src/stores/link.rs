@@ -3,17 +3,13 @@
 use crate::connect::{Asked, Exit};
 use crate::limit;
 use crate::share::{Idle, Place};
-use futures::FutureExt;
 use orbweave_model::Server;
 use orbweave_model::uses::Destination;
-use orbweave_wasm::Later;
 use std::future::Future;
 use std::sync::{Arc, Weak};
 use std::time::Instant;
 use tokio::net::TcpStream;
-use tokio::runtime::Handle;
 use tokio::sync::Mutex;
-use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 /// A connection that is made when it is used first, and again after it broke.
@@ -38,7 +34,10 @@ impl<C: Send + Sync + 'static> Link<C> {
     }
 
     /// The connection. One of the callers makes it, and the others wait for that.
-    pub async fn live(&self, connect: impl Future<Output = Result<C, String>>) -> Result<Arc<C>, String> {
+    pub async fn live<F: Future<Output = Result<C, String>>>(
+        &self,
+        connect: impl FnOnce() -> F,
+    ) -> Result<Arc<C>, String> {
         let mut state = self.0.lock().await;
         match &*state {
             State::Up(live) => return Ok(Arc::clone(live)),
@@ -46,7 +45,8 @@ impl<C: Send + Sync + 'static> Link<C> {
             _ => {}
         }
         // A caller who has less time than this gives up, and spoils nothing for others.
-        let connected = timeout(limit::STORE_CONNECT, connect).await;
+        // In a box, or every operation would carry the state of a TLS handshake.
+        let connected = timeout(limit::STORE_CONNECT, Box::pin(connect())).await;
         let connected = connected.unwrap_or_else(|_| Err("it did not answer in time".to_owned()));
         let connected = connected.map(Arc::new);
         *state = match &connected {
@@ -84,16 +84,4 @@ pub(super) async fn reach(server: &Server, exit: &Exit) -> Result<(TcpStream, Pl
     let (host, port) = (&server.host, server.port);
     let asked = Asked { host, port, usual: port, named: &named, field: "keyvalue" };
     exit.connect(asked, limit::STORE_CONNECT).await.map_err(|refusal| refusal.to_string())
-}
-
-/// Runs something in a task of the node's runtime: guests are driven by threads that know no timers. It ends with
-/// whoever waits for it.
-pub(super) fn run<T: Send + 'static>(
-    runtime: &Handle,
-    work: impl Future<Output = Result<T, String>> + Send + 'static,
-) -> Later<T> {
-    let mut tasks = JoinSet::new();
-    tasks.spawn_on(work, runtime);
-    async move { tasks.join_next().await.and_then(Result::ok).unwrap_or(Err("the node is stopping".into())) }
-        .boxed()
 }

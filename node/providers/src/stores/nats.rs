@@ -5,9 +5,10 @@ mod bucket;
 mod client;
 mod protocol;
 
-use super::link::{Link, run};
+use super::link::Link;
 use super::secret;
 use crate::connect::Exit;
+use crate::entered::entered;
 use crate::tls::Tls;
 use bucket::{Bucket, Lists};
 use client::Client;
@@ -64,7 +65,7 @@ impl Nats {
         F: Future<Output = Result<T, String>> + Send,
     {
         let shared = Arc::clone(&self.shared);
-        run(&self.runtime, async move { shared.run(within, work).await })
+        entered(&self.runtime, async move { shared.run(within, work).await })
     }
 }
 
@@ -76,7 +77,7 @@ impl Shared {
     ) -> Result<T, String> {
         let mut live = None;
         let asked = async {
-            let client = live.insert(self.link.live(self.connect()).await?);
+            let client = live.insert(self.link.live(|| self.connect()).await?);
             work(Bucket {
                 client: Arc::clone(client),
                 name: self.url.bucket.clone(),

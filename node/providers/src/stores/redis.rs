@@ -4,6 +4,7 @@ use super::link::{self, Link};
 use super::reply::Bounded;
 use super::{TooMuch, check_keys, secret};
 use crate::connect::{Driver, Exit};
+use crate::entered::entered;
 use crate::limit;
 use crate::share::Place;
 use crate::tls::Tls;
@@ -79,7 +80,7 @@ impl Redis {
         F: Future<Output = Result<T, RedisError>> + Send,
     {
         let shared = Arc::clone(&self.0);
-        link::run(&self.0.runtime, async move { shared.run(within, work).await })
+        entered(&self.0.runtime, async move { shared.run(within, work).await })
     }
 }
 
@@ -92,7 +93,7 @@ impl Shared {
         let of = |why: String| format!("the store {}: {why}", self.name);
         let mut live = None;
         let asked = async {
-            let connection = live.insert(self.link.live(self.connect()).await?).connection.clone();
+            let connection = live.insert(self.link.live(|| self.connect()).await?).connection.clone();
             Ok(work(connection).await)
         };
         let asked = timeout(within, asked).await;

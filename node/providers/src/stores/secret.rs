@@ -1,5 +1,5 @@
-//! Logins of stores: files in the node's state directory, which nobody else may read. Each says for which server
-//! and for whom it is: names of secrets are no secrets, and any manifest may name one.
+//! Logins of stores: secrets of the mesh, or files in the node's state directory, which nobody else may read. A file
+//! says for which server and for whom it is: the node's owner wrote it, and any manifest may name it.
 
 use crate::connect::Exit;
 use crate::limit;
@@ -31,13 +31,19 @@ fn shape(server: &Server) -> String {
     )
 }
 
-/// The login of a workload for a server, from the file of this name in this folder. The error is for the guest; what is
-/// wrong only the node's log says.
+/// The login of a workload for a server, from the file of this name in this folder, or else the secret. The error is for
+/// the guest; what is wrong with a file only the node's log says.
 pub(crate) async fn login(
     (folder, name): &(PathBuf, String),
     server: &Server,
     exit: &Exit,
 ) -> Result<Login, String> {
+    if let Some(secrets) = exit.secrets()
+        && tokio::fs::symlink_metadata(folder.join(name)).await.is_err()
+    {
+        let value = secrets.wait(name).await?;
+        return of_value(&value, server).ok_or_else(|| format!("the secret {name} is for another server"));
+    }
     let refused = format!("the secret {name} cannot be used on this node");
     let (folder, name, server) = (folder.clone(), name.clone(), server.clone());
     let workload = exit.workload.clone();
@@ -85,6 +91,15 @@ fn read(folder: &Path, name: &str, asked: &Server, workload: &str) -> Result<Log
         return Err(wrong("it is for another server than the manifest names"));
     }
     Ok(login)
+}
+
+/// `PASSWORD`, `USER:PASSWORD`, or an address with both, which serves that server alone.
+fn of_value(value: &str, asked: &Server) -> Option<Login> {
+    if let Some((login, server)) = value.lines().next().and_then(login_of) {
+        return (server == *asked).then_some(login);
+    }
+    let (user, password) = value.split_once(':').unwrap_or(("", value));
+    Some(Login { user: (!user.is_empty()).then(|| user.to_owned()), password: password.to_owned() })
 }
 
 /// `SCHEME://USER:PASSWORD@HOST:PORT`. The password is what is written, whatever characters it has.
@@ -148,6 +163,18 @@ mod tests {
             let error = ask(URL, "shop").unwrap_err();
             assert!(error.contains(why) && !error.contains("battery"), "{error}");
         }
+    }
+
+    #[test]
+    fn a_secret_is_a_password_with_or_without_user_and_server() {
+        let of = |value| {
+            of_value(value, &Server::of_url(URL).unwrap().0).map(|login| (login.user, login.password))
+        };
+        assert_eq!(of("battery"), Some((None, "battery".into())));
+        assert_eq!(of(":bat:tery"), Some((None, "bat:tery".into())));
+        assert_eq!(of("me:battery:st@ple"), Some((Some("me".into()), "battery:st@ple".into())));
+        assert_eq!(of(MINE), of("me:battery:st@ple"));
+        assert_eq!(of("redis://:battery@their.host"), None);
     }
 
     #[test]

@@ -8,6 +8,7 @@ mod http;
 mod names;
 mod nats;
 mod redis;
+mod secrets;
 mod server;
 #[path = "../../../wasm/tests/runtime/support.rs"]
 #[allow(dead_code, reason = "shared with the tests of the runtime")]

@@ -87,6 +87,7 @@ async fn answer(request: Request<Incoming>) -> Result<Response<Body>, Infallible
     let text = |text: String| Response::new(Full::from(text).boxed_unsync());
     Ok(match path.as_str() {
         "/echo" => Response::new(request.into_body().map_err(|_| unreachable!()).boxed_unsync()),
+        "/authorization" => text(request.headers()[header::AUTHORIZATION].to_str().unwrap().to_owned()),
         "/never" => std::future::pending().await,
         // A piece, and then nothing more.
         "/stall" => {

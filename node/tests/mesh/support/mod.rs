@@ -7,6 +7,7 @@ mod keys;
 mod load;
 mod node;
 mod ports;
+mod servers;
 mod web;
 
 pub use bomb::compile_bomb;
@@ -15,6 +16,7 @@ pub use clock::{faketime, up_at};
 pub use keys::Keys;
 pub use load::Load;
 pub use node::{Mesh, Node, ORBWEAVE, Said, damage};
+pub use servers::{PASSWORD, Server};
 pub use web::{Web, web, web_announced, web_chunked, web_form, web_method, web_put};
 
 use std::path::PathBuf;

@@ -119,6 +119,13 @@ impl Node {
         self.run(&["deploy", "-f", file.to_str().unwrap(), "--wait", "--timeout", "10m"]).await.ok();
     }
 
+    /// Sets a secret.
+    pub async fn set_secret(&self, name: &str, value: &str) {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, format!("{value}\n")).unwrap();
+        self.run(&["secret", "set", name, "--file", file.path().to_str().unwrap()]).await.ok();
+    }
+
     /// How to run it in the foreground, by `wrapper` if there is one, with `first` as the command.
     pub fn command(&self, wrapper: &[&str], first: &[&str]) -> Command {
         let mut words = wrapper.iter().map(OsStr::new).chain([self.program.as_os_str()]);
@@ -302,6 +309,13 @@ impl Mesh {
             }
             self.all_see_all(secs(60)).await;
         }
+    }
+
+    /// Lets a node in that was prepared.
+    pub async fn join(&mut self, index: usize) {
+        let (ticket, node) = (self.ticket(1, secs(600)).await, &mut self.nodes[index]);
+        node.spawn(&["join", &ticket, "--name", &node.name.clone()]);
+        node.ready().await;
     }
 
     /// Founds the mesh and starts its first node.

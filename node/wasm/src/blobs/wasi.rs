@@ -88,9 +88,9 @@ fn check(name: &str) -> Outcome<()> {
 }
 
 impl State {
-    fn container(&self, name: &str) -> Outcome<Open> {
-        let containers = self.service().providers.containers.as_ref();
-        let Some(container) = containers.and_then(|containers| containers.open(name)) else {
+    fn container(&mut self, name: &str) -> Outcome<Open> {
+        let (opened, providers) = self.providers();
+        let Some(container) = opened.container(providers, name) else {
             let why = format!("there is no container {name:?}: name it in `uses.blobstore` of the manifest");
             self.service().logs.host(why.clone());
             return Err(why);

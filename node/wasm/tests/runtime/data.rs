@@ -68,3 +68,45 @@ async fn a_component_counts_in_the_data_that_it_is_given_and_does_not_start_with
     let Err(StartError::MissingImports { missing, .. }) = refused else { panic!("it started without") };
     assert!(missing.iter().all(|import| import.contains("the manifest names no store")), "{missing:?}");
 }
+
+/// Answers after many epochs, with the name of the thread that asked.
+struct Slow;
+
+impl Data for Slow {
+    fn get(&self, _: Vec<String>) -> Later<Vec<Option<Vec<u8>>>> {
+        let thread = std::thread::current().name().map(|name| name.as_bytes().to_vec());
+        Box::pin(async move {
+            tokio::time::sleep(SECOND / 50).await;
+            Ok(vec![thread])
+        })
+    }
+
+    fn set(&self, _: Vec<(String, Option<Vec<u8>>)>) -> Later<()> {
+        now(())
+    }
+
+    fn add(&self, _: String, delta: u64) -> Later<u64> {
+        now(delta)
+    }
+
+    fn keys(&self) -> Later<Vec<String>> {
+        now(Vec::new())
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn waiting_for_data_does_not_move_a_service_to_the_threads_of_low_priority() {
+    let bench = bench();
+    let loaded = bench.runtime.load(&guest("counter")).await.unwrap();
+    // A first call on cold memory may really use its slice up.
+    for _ in 0..50 {
+        let surroundings = Surroundings { data: Some(Arc::new(Slow)), ..Surroundings::default() };
+        let service =
+            bench.runtime.start_in(&loaded, LIMITS, Vec::new(), Arc::new(|_| {}), surroundings).unwrap();
+        ask(&service, "/now").await;
+        if !ask(&service, "/now").await.starts_with(b"orbweave-guest") {
+            return;
+        }
+    }
+    panic!("every second call began on the pool");
+}

@@ -234,7 +234,10 @@ fn batch(dice: &mut Dice) -> Vec<Write> {
         .map(|_| {
             // Few keys, so that many writes replace or remove.
             let key = vec![b'k', dice.below(40) as u8];
-            match dice.below(10) {
+            let logged = [orbweave_core::STORE_ENTRIES.as_bytes(), &[key[1] % 8]].concat();
+            match dice.below(14) {
+                10 => Write::DropEntry { key: logged },
+                11.. => Write::PutEntry { key: logged, value: dice.bytes(600) },
                 0 => Write::PutSelf { value: dice.bytes(40) },
                 1 | 2 => Write::DropRecord { key },
                 3 => Write::PutRelease { key, value: dice.bytes(60) },

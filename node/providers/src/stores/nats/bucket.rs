@@ -5,6 +5,7 @@ use super::protocol::Message;
 use crate::limit;
 use crate::stores::{Cursors, TooMuch};
 use data_encoding::BASE64;
+use futures::{StreamExt, stream};
 use orbweave_wasm::KeyPage;
 use serde_json::{Value, json};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -17,7 +18,9 @@ const WRONG_LAST_SEQUENCE: u64 = 10_071;
 const OPERATION: &str = "KV-Operation";
 const MARKER: &str = "Nats-Marker-Reason";
 /// A list that nobody reads is forgotten by the server after this.
-const LIST_IDLE_NS: u64 = 60_000_000_000;
+const LIST_IDLE_NS: u64 = 300_000_000_000;
+/// Keys of one operation that are asked for without waiting for an answer.
+const READS_AT_ONCE: usize = 16;
 
 pub(super) struct Bucket {
     pub client: Arc<Client>,
@@ -42,8 +45,9 @@ struct Entry {
 impl Bucket {
     pub async fn get(&self, keys: &[String]) -> Result<Vec<Option<Vec<u8>>>, String> {
         let (mut values, mut bytes) = (Vec::new(), 0);
-        for key in keys {
-            let value = self.entry(key).await?.value;
+        let mut entries = stream::iter(0..keys.len()).map(|at| self.entry(&keys[at])).buffered(READS_AT_ONCE);
+        while let Some(entry) = entries.next().await {
+            let value = entry?.value;
             bytes += value.as_ref().map_or(0, Vec::len);
             if bytes > limit::ANSWER_BYTES_MAX {
                 return Err(TooMuch::Answer.into());
@@ -103,7 +107,10 @@ impl Bucket {
         let mut left = left;
         for _ in 0..count {
             let message = answers.next().await?;
-            if message.status().is_some() {
+            if let Some(status) = message.status() {
+                if !["404", "408"].contains(&status) {
+                    return Err(format!("the list of keys broke off ({status}): begin anew"));
+                }
                 // Keys were deleted for good meanwhile.
                 left = 0;
                 break;

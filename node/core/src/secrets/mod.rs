@@ -1,0 +1,64 @@
+//! Secrets: who may have which, and whom to ask for one.
+//!
+//! An operator's record names each value by a salted hash. The value is on the node where it was set, and on those that
+//! may run a workload which names it. A node that lacks one sends a [`Request`], which others forward until it reaches a
+//! holder. The holder judges the request itself, and seals the value to its author: nodes on the way can neither read
+//! nor change it.
+
+mod route;
+#[cfg(test)]
+mod tests;
+mod view;
+
+pub use route::{HOPS_MAX, Request};
+pub use view::Secrets;
+
+use minicbor::{Decode, Encode};
+use orbweave_model::wire::{self, WireError};
+use orbweave_model::{Hash, NodeId, limit};
+
+/// The longest value.
+pub const VALUE_BYTES_MAX: usize = 32 * 1024;
+/// Random bytes before a value, as secret as it is: without them its hash would confirm a guess.
+pub const SALT_BYTES: usize = 32;
+
+/// The body of a secret's record.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+#[cbor(map)]
+pub struct Secret {
+    /// Counts up with each change.
+    #[n(0)]
+    pub version: u64,
+    /// Of the salt and the value; none once it is deleted.
+    #[n(1)]
+    pub hash: Option<Hash>,
+    /// The node where it was set, which keeps it.
+    #[n(2)]
+    pub origin: NodeId,
+    /// That node's zone.
+    #[n(3)]
+    pub zone: String,
+}
+
+/// Whether a node keeps the value of a secret.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Keep {
+    /// It fetches it if need be.
+    Yes,
+    /// It has no use for it; but the origin may be lost, and a copy on its disk the last one.
+    IfSaved,
+    /// It forgets it.
+    No,
+}
+
+impl Secret {
+    /// The bytes of a record's body.
+    pub fn encode(&self) -> Vec<u8> {
+        wire::encode(self)
+    }
+
+    /// Reads a record's body.
+    pub fn decode(body: &[u8]) -> Result<Self, WireError> {
+        wire::decode_open("a secret", body, limit::RECORD_BYTES_MAX)
+    }
+}

@@ -1,0 +1,58 @@
+//! Secrets, and stores that change their provider.
+
+use super::newer;
+use minicbor::{Decode, Encode};
+use orbweave_core::migration::{Ledger, Member, Phase, Progress, Report};
+use orbweave_core::secrets::{Request, Secret};
+use orbweave_golden::pinned;
+use orbweave_model::uses::{Migration, MigrationStage, SecretUse, StoreUse, Uses};
+use orbweave_model::wire::{decode_open, encode};
+use orbweave_model::{Hash, NodeId};
+use std::fmt::Debug;
+
+const NODE: NodeId = NodeId([4; 32]);
+
+fn pin<T: Encode<()> + for<'b> Decode<'b, ()> + PartialEq + Debug>(name: &str, value: T) {
+    let golden = pinned!(name, &encode(&value));
+    for bytes in [golden.clone(), newer(&golden, 0)] {
+        assert_eq!(decode_open::<T>("it", &bytes, 10_000).as_ref(), Ok(&value));
+    }
+}
+
+#[test]
+fn secrets_are_as_they_always_were() {
+    let (hash, zone) = (Hash([7; 32]), "north".to_owned());
+    pin("secret", Secret { version: 2, hash: Some(hash), origin: NODE, zone: zone.clone() });
+    let (node, ticket) = (vec![1].into(), Some(vec![2].into()));
+    pin(
+        "secret-request",
+        Request { name: "token".into(), hash, node, ticket, zone, attempt: 3, path: vec![NODE] },
+    );
+    let (mut uses, mut used) = (Uses::default(), SecretUse::default());
+    (used.hosts, used.plain_http) = (vec!["api.example.com".parse().unwrap()], true);
+    used.header = Some("x-api-key".into());
+    uses.secrets.insert("token".into(), used);
+    pin("uses-secrets", uses);
+}
+
+#[test]
+fn migrations_are_as_they_always_were() {
+    let (progress, why) = (Progress { keys: 1, bytes: 2, batches: 3 }, Some("full".to_owned()));
+    let members =
+        vec![Member { node: NODE, life: 5, name: "a".into(), zone: "north".into(), is_ready: true }];
+    pin(
+        "migration-ledger",
+        Ledger { version: 6, phase: Phase::Frozen, freezes: 1, members, progress, why: why.clone() },
+    );
+    pin(
+        "migration-report",
+        Report { id: 7, is_checked: true, phase: Some(Phase::Moved), progress, why, paused_ms: 8 },
+    );
+    let (mut uses, mut to) = (Uses::default(), StoreUse::default());
+    to.url = Some("redis://cache".into());
+    uses.stores.insert("s".into(), StoreUse::default());
+    uses.swap_store("s", to.clone());
+    let stage = MigrationStage::Copy;
+    uses.migration = Some(Migration { id: 7, store: "s".into(), to, copies: true, overwrites: false, stage });
+    pin("uses-migration", uses);
+}

@@ -1,0 +1,37 @@
+//! Secrets in the admin API. No route answers a value.
+
+use minicbor::{Decode, Encode};
+use orbweave_model::WorkloadName;
+use serde::{Deserialize, Serialize};
+
+/// A secret.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct SecretView {
+    /// Its name.
+    pub name: String,
+    /// Counts up with each change.
+    pub version: u64,
+    /// Whether the last change deleted it.
+    pub deleted: bool,
+    /// When that was.
+    pub changed_ms: u64,
+    /// The node where it was set.
+    pub set_on: String,
+    /// Whether the node that is asked has this version.
+    pub here: bool,
+    /// The workloads that name it.
+    pub used_by: Vec<WorkloadName>,
+}
+
+/// The body of `POST /v1/secrets`, in CBOR.
+#[derive(Encode, Decode)]
+#[cbor(map)]
+pub struct SetSecret {
+    /// The signed record.
+    #[cbor(n(0), with = "minicbor::bytes")]
+    pub record: Vec<u8>,
+    /// The salt and the value whose hash it names.
+    #[cbor(n(1), with = "minicbor::bytes")]
+    pub salted: Vec<u8>,
+}

@@ -1,0 +1,53 @@
+//! A log in front of the entries of shared stores. Their keys are scattered, so that each write would copy a page of the
+//! tree and its parents. A transaction appends one row instead, and many rows go into the tree together.
+
+use super::StorageError;
+use redb::{ReadableTable, Table, TableDefinition, WriteTransaction};
+use std::collections::BTreeMap;
+
+/// A key, and its value unless it is dropped.
+pub type Change<'a> = (&'a [u8], Option<&'a [u8]>);
+
+/// The changes of each transaction, by the bytes that the log has with them.
+pub const LOG: TableDefinition<u64, Vec<Change<'static>>> = TableDefinition::new("entries-log");
+/// A longer log is emptied into the tree. Tests of power cuts get there often.
+const BYTES_MAX: u64 = if cfg!(test) { 4 << 10 } else { 4 << 20 };
+
+/// Appends changes, whose keys are not empty.
+pub fn append(
+    transaction: &WriteTransaction,
+    entries: &mut Table<&[u8], &[u8]>,
+    changes: Vec<Change<'_>>,
+) -> Result<(), StorageError> {
+    if changes.is_empty() {
+        return Ok(());
+    }
+    let mut log = transaction.open_table(LOG)?;
+    let more: usize = changes.iter().map(|(key, value)| key.len() + value.map_or(0, <[u8]>::len)).sum();
+    let bytes = log.last()?.map_or(0, |(bytes, _)| bytes.value()) + more as u64;
+    if bytes <= BYTES_MAX {
+        log.insert(bytes, changes)?;
+        return Ok(());
+    }
+    let logged = latest(&log)?;
+    for (key, value) in logged.iter().map(|(key, value)| (&key[..], value.as_deref())).chain(changes) {
+        match value {
+            Some(value) => entries.insert(key, value)?,
+            None => entries.remove(key)?,
+        };
+    }
+    transaction.delete_table(log)?;
+    Ok(())
+}
+
+/// The last change of each key.
+pub fn latest(
+    log: &impl ReadableTable<u64, Vec<Change<'static>>>,
+) -> Result<BTreeMap<Vec<u8>, Option<Vec<u8>>>, StorageError> {
+    let mut latest = BTreeMap::new();
+    for row in log.iter()? {
+        latest
+            .extend(row?.1.value().into_iter().map(|(key, value)| (key.to_vec(), value.map(<[u8]>::to_vec))));
+    }
+    Ok(latest)
+}

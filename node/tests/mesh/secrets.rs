@@ -1,0 +1,127 @@
+//! Secrets reach the nodes that may run their workloads, and stand nowhere in clear.
+
+use crate::support::{Mesh, Node, PASSWORD, Said, Server, manifest, secs, turn, until, web};
+use serde_json::{Value, json};
+use std::io::{Read, Write};
+use std::path::Path;
+
+const FIRST: &str = "first-battery-staple";
+const SECOND: &str = "second-battery-staple";
+
+async fn reads(node: &Node, text: &str) {
+    until(&format!("{} reads {text}", node.name), secs(90), async || {
+        let answer = web(node.ingress(), "shop.mesh", "/token", "").await.ok()?;
+        (answer.text().trim() == text).then_some(())
+    })
+    .await;
+}
+
+async fn run_job(mesh: &Mesh, job: Value) -> Said {
+    let head = "apiVersion: orbweave.dev/v1alpha1\nkind: Jobs\nmetadata: { name: all }";
+    let path = mesh.root.path().join("jobs.yaml");
+    std::fs::write(&path, format!("{head}\nspec: {{ jobs: {{ one: {job} }} }}\n")).unwrap();
+    mesh.nodes[0].run(&["job", "run", "-f", path.to_str().unwrap()]).await
+}
+
+fn sealed(node: &Node) -> usize {
+    std::fs::read_dir(node.dir.sealed()).map_or(0, Iterator::count)
+}
+
+fn assert_not_in_clear(folder: &Path) {
+    let found = std::process::Command::new("grep").args(["-rl", PASSWORD]).arg(folder).output().unwrap();
+    assert_eq!(String::from_utf8_lossy(&found.stdout), "");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_secret_crosses_zones_rotates_and_reaches_later_nodes_without_its_origin() {
+    let _turn = turn().await;
+    let (other, worker): (&[&str], &[&str]) = (&["--zone=south"], &["--zone=south", "--label=role=worker"]);
+    let mut mesh = Mesh::prepare(&[("origin", &["--zone=north"]), ("other", other), ("worker", worker)]);
+    mesh.found().await;
+    mesh.join(1).await;
+    mesh.join(2).await;
+    let [origin, other, worker] = &mut mesh.nodes[..] else { unreachable!() };
+    let spec =
+        "uses: { secrets: [token] }\nplacement: { requires: [role=worker] }\nroute: { host: shop.mesh }\n";
+    let (text, file) = (manifest("shop", "read-config", spec), mesh.root.path().join("shop.yaml"));
+    std::fs::write(&file, &text).unwrap();
+    let refused = origin.run(&["deploy", "-f", file.to_str().unwrap()]).await.failed();
+    assert!(refused.contains("secret set token"), "{refused}");
+    origin.set_secret("token", FIRST).await;
+    origin.deploy(&text).await;
+    reads(worker, FIRST).await;
+    origin.set_secret("token", SECOND).await;
+    reads(worker, SECOND).await;
+    assert_eq!(sealed(other), 0);
+
+    // The guest logs what it is asked for.
+    web(worker.ingress(), "shop.mesh", &format!("/{SECOND}"), "").await.unwrap();
+    assert!(worker.run(&["logs", "shop"]).await.ok().contains("asked for /[secret]"));
+    assert_eq!(
+        web(worker.ingress(), "shop.mesh", "/", "").await.unwrap().text(),
+        "",
+        "all of its configuration"
+    );
+    for command in
+        [&["logs", "shop"][..], &["describe", "shop", "-o", "json"], &["secret", "ls"], &["events"]]
+    {
+        assert!(!worker.run(command).await.ok().contains(PASSWORD), "{command:?}");
+    }
+    assert_not_in_clear(mesh.root.path());
+
+    [&mut *origin, other, worker].into_iter().for_each(Node::kill);
+    worker.up().await;
+    reads(worker, SECOND).await;
+    other.flags.push("--label=role=worker".to_owned());
+    other.up().await;
+    until("a node that qualifies now has it", secs(90), async || (sealed(other) == 1).then_some(())).await;
+
+    origin.up().await;
+    assert!(origin.run(&["secret", "rm", "token"]).await.failed().contains("used by shop"));
+    origin.run(&["secret", "rm", "token", "--force"]).await.ok();
+    reads(worker, "there is no token").await;
+    until("no node has it", secs(90), async || mesh.nodes.iter().all(|node| sealed(node) == 0).then_some(()))
+        .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_worker_of_a_job_gets_its_login_and_writes_it_to_no_disk() {
+    let Some(redis) = Server::redis() else { return };
+    let _turn = turn().await;
+    let mesh =
+        Mesh::start(&[("n1", &[]), ("n2", &["--label=role=worker", "--allow-network=127.0.0.0/8"])]).await;
+    mesh.nodes[0].set_secret("login", PASSWORD).await;
+    let program = concat!(env!("CARGO_MANIFEST_DIR"), "/wasm/tests/guests/built/try-stores.wasm");
+    let store = json!({ "redis": format!("redis://127.0.0.1:{}", redis.port), "secret": "login" });
+    let job = json!({
+        "component": program, "args": ["1", "", "add", "n", "2"], "requires": ["role=worker"],
+        "uses": { "keyvalue": { "default": store } },
+    });
+    assert_eq!(run_job(&mesh, job).await.ok(), "2");
+    assert_eq!(sealed(&mesh.nodes[1]), 0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_program_in_python_logs_in_with_a_token_that_it_never_sees() {
+    let Some(built) = crate::toolchains::built() else { return };
+    let _turn = turn().await;
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap();
+    std::thread::spawn(move || {
+        for mut stream in listener.incoming().flatten() {
+            let mut head = [0; 4_096];
+            let length = stream.read(&mut head).unwrap();
+            let status = if String::from_utf8_lossy(&head[..length]).contains(FIRST) { 200 } else { 401 };
+            stream.write_all(format!("HTTP/1.1 {status} \r\ncontent-length: 0\r\n\r\n").as_bytes()).unwrap();
+        }
+    });
+    let mesh = Mesh::start(&[("n1", &["--allow-network=127.0.0.0/8"])]).await;
+    mesh.nodes[0].set_secret("token", FIRST).await;
+    let uses = json!({
+        "config": { "port": address.port() }, "http": [address], "tcp": [address],
+        "secrets": [{ "name": "token", "hosts": [address], "plainHttp": true }],
+    });
+    let said = run_job(&mesh, json!({ "component": built.join("python-outside.wasm"), "uses": uses })).await;
+    assert!(said.err.contains("WARN python: Bearer ~secret~token~"), "{}", said.err);
+    assert_eq!(said.ok(), "http: 200\ntcp: 401\n");
+}
