@@ -341,7 +341,8 @@ pub async fn delete(client: &Client, dir: &StateDir, args: DeleteArgs) -> Result
     }
     for name in names {
         let is_there = spec_of(client, &name).await?.is_some_and(|spec| !spec.deleted);
-        let is_workload = is_there || (args.data && keeps_data(client, &name).await?);
+        let has_swaps = options_of(client, &name).await?.uses.is_some();
+        let is_workload = is_there || (args.data && (has_swaps || keeps_data(client, &name).await?));
         let parts = if is_workload { Vec::new() } else { parts_of(client, &name).await? };
         if !is_workload && parts.is_empty() {
             // Before any of the others is deleted.

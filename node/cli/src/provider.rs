@@ -158,9 +158,6 @@ impl<'a> Swap<'a> {
             return Err(Failure::new("a store in memory is another one on each node, and cannot be copied")
                 .fix("leave --copy out"));
         }
-        if let Some(url) = to.url.as_ref().filter(|_| copies) {
-            self.is_unused(url).await?;
-        }
         if !copies && from.url != to.url {
             output::note(&format!("Without --copy the keys stay behind at {}", store_provider(from)));
         }
@@ -181,8 +178,10 @@ impl<'a> Swap<'a> {
             return Ok(());
         }
         let workloads: Vec<WorkloadView> = self.client.get("/v1/workloads").await?;
-        for WorkloadView { name, .. } in workloads.iter().filter(|workload| !workload.deleted) {
-            let mut stores = options_of(self.client, name).await?.uses.unwrap_or_default().stores.into_iter();
+        for WorkloadView { name, .. } in &workloads {
+            let uses = options_of(self.client, name).await?.uses.unwrap_or_default();
+            let next = uses.migration.filter(|_| name != self.name).map(|next| (next.store, next.to));
+            let mut stores = uses.stores.into_iter().chain(next);
             if let Some((store, _)) =
                 stores.find(|(_, store)| store.url.as_deref().map(place) == Some(place(url)))
             {
@@ -213,7 +212,13 @@ impl<'a> Swap<'a> {
         let what = format!("keyvalue.{}", migration.store);
         let stays = format!("{what} of {} stays where it was", self.name);
         if migration.stage == Stage::Check {
-            if let Err(failure) = watch::checked(self.client, self.name, migration.copies).await {
+            let check = async {
+                if let Some(url) = migration.to.url.as_ref().filter(|_| migration.copies) {
+                    self.is_unused(url).await?;
+                }
+                watch::checked(self.client, self.name, migration.copies).await
+            };
+            if let Err(failure) = check.await {
                 self.abandon(&migration).await?;
                 return Err(failure.about(stays));
             }

@@ -41,6 +41,7 @@ impl Binding {
         migration: Option<&Migration>,
         (open, workload, peers): (Open<'_>, &str, Option<&Arc<dyn Peers>>),
     ) -> Option<Self> {
+        let is_newcomer = before.is_none();
         if let Some(before) = &mut before {
             before.end_run(provider, migration);
         }
@@ -65,7 +66,8 @@ impl Binding {
                 // A provider of a later version. Once the copy has begun the old one may be stale.
                 return (migration.stage == MigrationStage::Check).then_some(binding);
             };
-            binding.run = Some(Run::begin(migration, sides, &binding.switch, (workload, peers)));
+            binding.run =
+                Some(Run::begin(migration, sides, (&binding.switch, is_newcomer), (workload, peers)));
         }
         if migration.stage == MigrationStage::Cancel {
             binding.run.iter().for_each(|(run, _)| run.fail("an operator cancelled it".to_owned()));

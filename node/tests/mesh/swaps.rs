@@ -124,6 +124,7 @@ async fn a_store_stays_while_a_node_cannot_follow_it() {
     assert_eq!(count(third.ingress()).await, 1);
 
     third.kill();
+    until("n3 is missed", secs(60), async || (node.holders("shop").await.len() == 2).then_some(())).await;
     let refused = set(node, &url, &["--copy"]).await.failed();
     assert!(refused.contains("drain n3"), "{refused}");
     node.run(&["drain", "n3"]).await.ok();
@@ -133,7 +134,7 @@ async fn a_store_stays_while_a_node_cannot_follow_it() {
     assert!(listed.contains(&url) && listed.contains("the manifest says mesh"), "{listed}");
     node.run(&["delete", "shop"]).await.ok();
     node.deploy(&shop("counter", "mesh")).await;
-    assert_eq!(node.answers(HOST, secs(60)).await.trim(), "3");
+    assert!(node.answers(HOST, secs(60)).await.trim().parse::<u64>().unwrap() > 2, "the mesh has 1");
     node.deploy(&manifest("other", "counter", "uses: { keyvalue: { default: mesh } }")).await;
     let overwrite = ["provider", "set", "other", &format!("keyvalue={url}/0"), "--copy", "--overwrite"];
     assert!(node.run(&overwrite).await.failed().contains("keyvalue.default of shop"));

@@ -193,13 +193,13 @@ async fn run(
     // Which topics it may use, the node says message by message: that changes while it runs.
     bindings.messaging = Some(messages.of(handle, &start.workload));
     bindings.providers = providers.clone();
-    secrets::for_replica(handle, uses).await?;
+    let pins = secrets::for_replica(handle, uses).await?;
     let service = runtime
         .start_with(&loaded, limits, start.env.clone(), Arc::new(|_| {}), bindings)
         .map_err(|e| e.to_string())?;
     service.unpack().await?;
     // Byte for byte. Nothing of it runs before it is called.
-    service.log_to(log_sink(handle, &start));
+    service.log_to(log_sink(handle, &start, pins));
     if start.exclusive {
         let ends = service.clone();
         if !exclusive.insert(start.instance, move || ends.end()) {
@@ -224,9 +224,11 @@ async fn run(
     Ok(service)
 }
 
-fn log_sink(handle: &NodeHandle, start: &Start) -> LogChunkSink {
+/// It lives as long as the service, and so keeps the secrets that it hides.
+fn log_sink(handle: &NodeHandle, start: &Start, pins: impl Send + Sync + 'static) -> LogChunkSink {
     let (handle, workload, instance) = (handle.clone(), start.workload.clone(), start.instance);
     Arc::new(move |mut chunk| {
+        let _pins = &pins;
         let secrets = handle.providers().readable_secrets(workload.as_str());
         chunk.bytes = handle.keyring().hide(secrets.iter(), chunk.bytes);
         let line = types::LogLine {

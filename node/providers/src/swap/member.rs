@@ -33,6 +33,8 @@ pub(super) struct Run {
     old: Side,
     pub new: Side,
     switch: Arc<Switch>,
+    /// Whether this node opened the store only during the migration, so that it may have moved without it.
+    is_newcomer: bool,
     workload: String,
     peers: Arc<dyn Peers>,
     state: Mutex<State>,
@@ -51,7 +53,7 @@ impl Run {
     pub fn begin(
         migration: &Migration,
         (old, new): (Side, Side),
-        switch: &Arc<Switch>,
+        (switch, is_newcomer): (&Arc<Switch>, bool),
         (workload, peers): (&str, &Arc<dyn Peers>),
     ) -> (Arc<Self>, Driver) {
         let is_check = migration.stage == MigrationStage::Check;
@@ -62,6 +64,7 @@ impl Run {
             old,
             new,
             switch: Arc::clone(switch),
+            is_newcomer,
             workload: workload.to_owned(),
             peers: Arc::clone(peers),
             state: Mutex::new(state),
@@ -146,7 +149,7 @@ impl Run {
         let bytes = self.old.ledgers.get(vec![key.clone()], OPERATION_TIME).await?.pop().flatten();
         let ledger =
             bytes.as_deref().map(Ledger::decode).transpose().map_err(|e| e.to_string())?.unwrap_or_default();
-        let ledger = if bytes.is_none() { self.receipt().await.unwrap_or(ledger) } else { ledger };
+        let ledger = if bytes.is_none() { self.receipt().await?.unwrap_or(ledger) } else { ledger };
         let gate = participant.gate(&ledger);
         if ledger.phase.is_final() {
             self.switch.end(id, (gate == Gate::New).then_some(&self.new.data));
@@ -175,10 +178,13 @@ impl Run {
     }
 
     /// The last ledger of a store that has moved. The new provider has it too, since the old one may be wiped by now.
-    async fn receipt(&self) -> Option<Ledger> {
-        let bytes =
-            self.new.ledgers.get(vec![Ledger::key(self.migration.id)], CHECK_TIME).await.ok()?.pop()??;
-        Ledger::decode(&bytes).ok().filter(|ledger| ledger.phase == Phase::Moved)
+    async fn receipt(&self) -> Result<Option<Ledger>, String> {
+        let bytes = match self.new.ledgers.get(vec![Ledger::key(self.migration.id)], CHECK_TIME).await {
+            Ok(mut values) => values.pop().flatten(),
+            Err(why) if self.is_newcomer && self.state().local.failure.is_none() => return Err(why),
+            Err(_) => None,
+        };
+        Ok(bytes.and_then(|bytes| Ledger::decode(&bytes).ok()).filter(|ledger| ledger.phase == Phase::Moved))
     }
 
     /// Copies until it is dropped, or fails.

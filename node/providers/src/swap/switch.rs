@@ -14,6 +14,8 @@ use tokio::time::timeout_at;
 
 /// Keys that wait to be copied.
 const NOTED_MAX: usize = 100_000;
+/// A node may hear of a migration so late, and have written after the copy began.
+const RECENT: Duration = Duration::from_secs(60);
 const UNAVAILABLE: &str = "unavailable: the store is changing its provider, and the old one does not answer";
 const UNKNOWN: &str = "it may have been written: the store was changing its provider";
 
@@ -29,7 +31,7 @@ struct State {
     moves: u64,
     /// Writes under way.
     writes: usize,
-    has_written: bool,
+    last_write: Option<Instant>,
     notes: Option<Notes>,
     paused_max: Duration,
 }
@@ -79,7 +81,7 @@ impl Switch {
     /// Within a tokio runtime.
     pub(super) fn new(store: Arc<dyn Store>) -> Arc<Self> {
         let state =
-            State { store, moves: 0, writes: 0, has_written: false, notes: None, paused_max: Duration::ZERO };
+            State { store, moves: 0, writes: 0, last_write: None, notes: None, paused_max: Duration::ZERO };
         Arc::new(Self { state: Mutex::new(state), gate_changed: Notify::new(), runtime: Handle::current() })
     }
 
@@ -100,9 +102,9 @@ impl Switch {
             doubtful: BTreeSet::new(),
             is_copying: false,
             has_overflowed: false,
-            is_in_use: state.writes > 0,
+            is_in_use: state.writes > 0 || state.last_write.is_some_and(|at| at.elapsed() < RECENT),
         });
-        state.has_written
+        state.last_write.is_some()
     }
 
     /// Sets the gate. Whether it is frozen, and all that was written is copied.
@@ -130,7 +132,7 @@ impl Switch {
             state.measure_pause();
             state.notes = None;
             if let Some(new) = new {
-                (state.store, state.has_written) = (Arc::clone(new), false);
+                (state.store, state.last_write) = (Arc::clone(new), None);
                 state.moves += 1;
             }
             self.gate_changed.notify_waiters();
@@ -159,7 +161,7 @@ impl Switch {
         self.state().store = store;
     }
 
-    /// Whether guests have used the store since its migration began.
+    /// Whether guests have used the store since shortly before this node heard of its migration.
     pub(super) fn is_in_use(&self) -> bool {
         self.state().notes.as_ref().is_some_and(|notes| notes.is_in_use)
     }
@@ -216,7 +218,7 @@ impl Drop for Write {
     fn drop(&mut self) {
         let mut state = self.switch.state();
         state.writes -= 1;
-        state.has_written = true;
+        state.last_write = Some(Instant::now());
         if let Some(notes) = &mut state.notes {
             notes.add(std::mem::take(&mut self.keys), self.is_doubtful);
         }

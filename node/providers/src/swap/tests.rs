@@ -123,6 +123,10 @@ impl World {
             after_end +=
                 u8::from(binding.report().and_then(|report| report.phase).is_some_and(Phase::is_final));
         }
+        // It leaves its receipt last.
+        while !binding.report().unwrap().is_checked {
+            sleep(Duration::from_millis(5)).await;
+        }
         (count as i64, binding.report().unwrap())
     }
 

@@ -42,7 +42,7 @@ struct State {
     values: BTreeMap<Hash, Arc<Value>>,
     /// The value before each rotation, which a call that runs may still log.
     former: BTreeMap<String, Arc<Value>>,
-    /// Secrets of jobs that run here.
+    /// Secrets of replicas and jobs that run here.
     pins: BTreeMap<String, Weak<()>>,
 }
 
@@ -175,7 +175,7 @@ impl Keyring {
             for value in state.values.values() {
                 let is_kept = state.wanted.get(&value.name).is_some_and(|wanted| wanted.keep == Keep::Yes);
                 if state.is_obsolete(value) {
-                    obsolete.push(value.hash);
+                    obsolete.push((value.name.clone(), value.hash));
                     state.former.insert(value.name.clone(), Arc::clone(value));
                 } else if is_kept && !value.is_saved.load(Relaxed) {
                     unsaved.push(Arc::clone(value));
@@ -188,9 +188,10 @@ impl Keyring {
         for value in unsaved {
             if let Err(why) = self.save(&value).await {
                 tracing::warn!("the secret {} is in memory alone: {why}", value.name);
+                obsolete.retain(|(name, _)| *name != value.name);
             }
         }
-        for hash in obsolete {
+        for (_, hash) in obsolete {
             self.remove(hash).await;
         }
     }

@@ -88,12 +88,12 @@ fn pause(attempt: u32) -> Duration {
     (RETRY.0 * (1 << (attempt / 2).min(10))).min(RETRY.1)
 }
 
-/// Waits for the secrets that a replica reads.
-pub async fn for_replica(handle: &NodeHandle, uses: &Uses) -> Result<(), String> {
+/// Waits for the secrets that a replica reads. They stay for as long as what is returned, also once its workload is deleted.
+pub async fn for_replica(handle: &NodeHandle, uses: &Uses) -> Result<impl Sized + use<>, String> {
     for name in uses.secrets.keys() {
         handle.keyring().wait_for(name, START_WAIT).await?;
     }
-    Ok(())
+    Ok(uses.secret_names().map(|name| handle.keyring().pin(name)).collect::<Vec<_>>())
 }
 
 /// Fetches the secrets of a job. They stay in memory for as long as what is returned.
