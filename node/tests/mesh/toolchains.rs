@@ -1,8 +1,10 @@
 //! What the usual toolchains make of ordinary sources is deployed unchanged and answers, at the node
 //! that runs it and at one that does not. The sources are in `components/toolchains`.
 
-use crate::support::{Mesh, secs, turn, until, web, web_form, web_method, web_put};
+use crate::support::{Mesh, ROUTES, component_bytes, secs, turn, until, web, web_form, web_method, web_put};
 use std::path::{Path, PathBuf};
+use wasmparser::{Parser, Payload};
+use wit_component::{DecodedWasm, StringEncoding};
 
 /// Names the folder with what is too large to be committed.
 const FOLDER: &str = "ORBWEAVE_TOOLCHAINS";
@@ -168,6 +170,30 @@ async fn the_image_store_of_the_examples_shows_pictures_on_another_node_and_take
     assert_eq!(web(here, "localhost", "/images/dog.gif", "").await.unwrap().status, 404);
 }
 
+/// The core module of a guest, with its type as `wasm-tools component embed` adds it.
+fn embedded(guest: &[u8]) -> Vec<u8> {
+    let DecodedWasm::Component(resolve, world) = wit_component::decode(guest).unwrap() else {
+        panic!("no component")
+    };
+    let modules = Parser::new(0).parse_all(guest).filter_map(|payload| match payload.unwrap() {
+        Payload::ModuleSection { unchecked_range, .. } => Some(&guest[unchecked_range]),
+        _ => None,
+    });
+    let mut module = modules.max_by_key(|module| module.len()).unwrap().to_vec();
+    wit_component::embed_component_metadata(&mut module, &resolve, world, StringEncoding::UTF8).unwrap();
+    module
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_core_module_that_carries_its_component_type_is_deployed_and_answers() {
+    let _turn = turn().await;
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("library.wasm");
+    std::fs::write(&file, embedded(&component_bytes("hello-http"))).unwrap();
+    let mesh = Mesh::with_both_routes(&file, &[], "", "").await;
+    assert_eq!(mesh.nodes[0].answers(ROUTES[1], secs(20)).await, "Hello from the mesh: GET /\n");
+}
+
 /// As AssemblyScript's allocator does: all memory above its data is its heap, also after it grew. It prints its second
 /// argument, three letters, and its own data, from buffers that it copied there.
 const TAKES_ALL_MEMORY: &str = r#"(module
@@ -196,4 +222,36 @@ async fn a_program_for_preview_1_may_take_all_its_memory_for_its_heap() {
     std::fs::write(&file, wat::parse_str(TAKES_ALL_MEMORY).unwrap()).unwrap();
     let said = mesh.nodes[0].run(&["job", "run", file.to_str().unwrap(), "--", "ran"]).await;
     assert_eq!(said.ok(), "ran whole\n");
+}
+
+/// Reads and writes no bytes, by each of the four functions, and ends with the number of the first call whose `errno` is
+/// wrong: 0 for what is open, 8 (`badf`) for what never was or is no more.
+const TRANSFERS_NOTHING: &str = r#"(module
+  (import "wasi_snapshot_preview1" "fd_read" (func $read (param i32 i32 i32 i32) (result i32)))
+  (import "wasi_snapshot_preview1" "fd_write" (func $write (param i32 i32 i32 i32) (result i32)))
+  (import "wasi_snapshot_preview1" "fd_pread" (func $pread (param i32 i32 i32 i64 i32) (result i32)))
+  (import "wasi_snapshot_preview1" "fd_pwrite" (func $pwrite (param i32 i32 i32 i64 i32) (result i32)))
+  (import "wasi_snapshot_preview1" "fd_close" (func $close (param i32) (result i32)))
+  (import "wasi_snapshot_preview1" "proc_exit" (func $exit (param i32)))
+  (memory (export "memory") 1)
+  (func $expect (param $call i32) (param $errno i32) (param $is i32)
+    (if (i32.ne (local.get $errno) (local.get $is)) (then (call $exit (local.get $call)))))
+  (func (export "_start")
+    (call $expect (i32.const 1) (i32.const 0) (call $write (i32.const 1) (i32.const 0) (i32.const 0) (i32.const 16)))
+    (call $expect (i32.const 2) (i32.const 0) (call $read (i32.const 0) (i32.const 0) (i32.const 1) (i32.const 16)))
+    (call $expect (i32.const 3) (i32.const 8) (call $write (i32.const -7) (i32.const 0) (i32.const 0) (i32.const 16)))
+    (call $expect (i32.const 4) (i32.const 8) (call $read (i32.const 9) (i32.const 0) (i32.const 1) (i32.const 16)))
+    (drop (call $close (i32.const 1)))
+    (call $expect (i32.const 5) (i32.const 8)
+      (call $pwrite (i32.const 1) (i32.const 0) (i32.const 0) (i64.const 0) (i32.const 16)))
+    (call $expect (i32.const 6) (i32.const 8)
+      (call $pread (i32.const 1) (i32.const 0) (i32.const 0) (i64.const 0) (i32.const 16)))))"#;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_program_for_preview_1_learns_by_a_transfer_of_no_bytes_whether_a_descriptor_is_open() {
+    let _turn = turn().await;
+    let mesh = Mesh::start(&[("n1", &[])]).await;
+    let file = mesh.root.path().join("nothing.wasm");
+    std::fs::write(&file, wat::parse_str(TRANSFERS_NOTHING).unwrap()).unwrap();
+    assert_eq!(mesh.nodes[0].run(&["job", "run", file.to_str().unwrap()]).await.ok(), "");
 }

@@ -3,7 +3,8 @@
 //! version of the adapter gives others, and so another release.
 
 use super::module::{Kind, Module, PREVIEW_0, PREVIEW_1};
-use super::{preview0, relocate};
+use super::wrap::Adapter;
+use super::{empty_io, preview0, relocate};
 use crate::exit_status;
 use crate::failure::Failure;
 use wasi_preview1_component_adapter_provider::{
@@ -42,10 +43,9 @@ fn encode(bytes: &[u8], module: &Module, kind: Kind) -> Result<Vec<u8>, String> 
         Kind::Library => REACTOR,
     };
     let adapter = exit_status::adapter(adapter)?;
-    let (name, adapter) = match module.imports.iter().any(|(from, _)| from == PREVIEW_0) {
-        true => (PREVIEW_0, preview0::adapter(&adapter)?),
-        false => (PREVIEW_1, adapter),
-    };
+    let name = if module.imports.iter().any(|(from, _)| from == PREVIEW_0) { PREVIEW_0 } else { PREVIEW_1 };
+    let adapter =
+        wrapped(&adapter, name).map_err(|e| format!("the adapter of {name} cannot be made: {e}"))?;
     let relocated = if module.has_component_type { None } else { relocate::program(bytes) };
     let bytes = relocated.as_deref().unwrap_or(bytes);
     // The encoder asserts what toolchains keep to; a file from anywhere need not.
@@ -57,4 +57,14 @@ fn encode(bytes: &[u8], module: &Module, kind: Kind) -> Result<Vec<u8>, String> 
             .map_err(|e| format!("{e:#}"))
     });
     encoded.unwrap_or_else(|_| Err("its parts do not fit together".to_owned()))
+}
+
+/// The adapter with what it lacks for modules that import WASI by this name.
+fn wrapped(adapter: &[u8], name: &str) -> Result<Vec<u8>, wasm_encoder::reencode::Error> {
+    let mut adapter = Adapter::read(adapter)?;
+    empty_io::wrap(&mut adapter);
+    if name == PREVIEW_0 {
+        preview0::wrap(&mut adapter);
+    }
+    adapter.finish()
 }

@@ -9,6 +9,7 @@
 
 mod adapt;
 mod assets;
+mod empty_io;
 mod file;
 pub mod fit;
 pub mod interfaces;
@@ -21,6 +22,7 @@ pub mod source;
 #[cfg(test)]
 mod tests;
 pub mod unmet;
+mod wrap;
 
 use crate::failure::Failure;
 use crate::words;

@@ -9,8 +9,9 @@ use wasmparser::{Parser, Payload};
 pub const PREVIEW_1: &str = "wasi_snapshot_preview1";
 /// What preview 1 was called before.
 pub const PREVIEW_0: &str = "wasi_unstable";
-/// Custom sections in which `wit-bindgen` leaves the type of the component.
-const COMPONENT_TYPE: &str = "component-type:";
+/// How the names of custom sections begin that hold the type of the component: `wasm-tools component embed` adds
+/// nothing to it, `wit-bindgen` the name of the world.
+const COMPONENT_TYPE: &str = "component-type";
 /// The export with which a program begins.
 const START: &str = "_start";
 /// Imports that an error names.

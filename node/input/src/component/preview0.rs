@@ -2,120 +2,15 @@
 //! its functions differ in the order of an enumeration or in the layout of a structure: the adapter of
 //! preview 1 gets a wrapper around each, which takes the old form.
 
-use super::module::PREVIEW_1;
-use std::collections::BTreeMap;
-use wasm_encoder::reencode::{Error, Reencode, utils};
-use wasm_encoder::{BlockType, CodeSection, ExportSection, Function, FunctionSection, MemArg, ValType};
-use wasmparser::{ExternalKind, Parser, Payload, TypeRef};
+use super::wrap::Adapter;
+use wasm_encoder::{BlockType, Function, MemArg, ValType};
 
-/// Makes the body of a wrapper around the function with this index.
-type Wrapper = fn(u32) -> Function;
-
-/// Functions that differ, and their wrappers.
-const DIFFERENT: &[(&str, Wrapper)] = &[
-    ("fd_seek", seek),
-    ("fd_filestat_get", |original| filestat(original, 2)),
-    ("path_filestat_get", |original| filestat(original, 5)),
-    ("poll_oneoff", poll),
-];
-
-/// The adapter of preview 1 with the old form of what differs.
-pub fn adapter(of_preview_1: &[u8]) -> Result<Vec<u8>, String> {
-    let failed = |e: &dyn std::fmt::Display| format!("the adapter of {PREVIEW_1} cannot be wrapped: {e}");
-    let mut wrappers = Wrappers::read(of_preview_1).map_err(|e| failed(&e))?;
-    let mut module = wasm_encoder::Module::new();
-    wrappers.parse_core_module(&mut module, Parser::new(0), of_preview_1).map_err(|e| failed(&e))?;
-    Ok(module.finish())
-}
-
-/// What the wrappers stand around, by name.
-#[derive(Default)]
-struct Wrappers {
-    functions: u32,
-    /// The index and the type of each function that differs.
-    originals: BTreeMap<String, (u32, u32)>,
-}
-
-impl Wrappers {
-    fn read(module: &[u8]) -> wasmparser::Result<Self> {
-        let (mut types, mut wrappers) = (Vec::new(), Self::default());
-        for payload in Parser::new(0).parse_all(module) {
-            match payload? {
-                Payload::ImportSection(section) => {
-                    for import in section.into_imports() {
-                        if let TypeRef::Func(ty) = import?.ty {
-                            types.push(ty);
-                        }
-                    }
-                }
-                Payload::FunctionSection(section) => {
-                    for ty in section {
-                        types.push(ty?);
-                    }
-                }
-                Payload::ExportSection(section) => {
-                    for export in section {
-                        let export = export?;
-                        let ty = types.get(export.index as usize).copied();
-                        let is_different = DIFFERENT.iter().any(|(name, _)| *name == export.name);
-                        if let (ExternalKind::Func, true, Some(ty)) = (export.kind, is_different, ty) {
-                            wrappers.originals.insert(export.name.to_owned(), (export.index, ty));
-                        }
-                    }
-                }
-                _ => {}
-            }
-        }
-        wrappers.functions = types.len() as u32;
-        Ok(wrappers)
-    }
-
-    /// Each wrapper: its name, the index that it gets, the original's and its type, and its body.
-    fn each(&self) -> impl Iterator<Item = (&str, u32, u32, Function)> {
-        let found =
-            DIFFERENT.iter().filter_map(|(name, body)| Some((*name, self.originals.get(*name)?, body)));
-        found
-            .zip(self.functions..)
-            .map(|((name, (original, ty), body), index)| (name, index, *ty, body(*original)))
-    }
-}
-
-impl Reencode for Wrappers {
-    type Error = std::convert::Infallible;
-
-    fn parse_function_section(
-        &mut self,
-        functions: &mut FunctionSection,
-        section: wasmparser::FunctionSectionReader<'_>,
-    ) -> Result<(), Error> {
-        utils::parse_function_section(self, functions, section)?;
-        for (_, _, ty, _) in self.each() {
-            functions.function(ty);
-        }
-        Ok(())
-    }
-
-    fn parse_export(
-        &mut self,
-        exports: &mut ExportSection,
-        export: wasmparser::Export<'_>,
-    ) -> Result<(), Error> {
-        let wrapper = self.each().find(|(name, ..)| *name == export.name).map(|(_, index, ..)| index);
-        let index = wrapper.unwrap_or(export.index);
-        utils::parse_export(self, exports, wasmparser::Export { index, ..export })
-    }
-
-    fn parse_code_section(
-        &mut self,
-        code: &mut CodeSection,
-        section: wasmparser::CodeSectionReader<'_>,
-    ) -> Result<(), Error> {
-        utils::parse_code_section(self, code, section)?;
-        for (.., body) in self.each() {
-            code.function(&body);
-        }
-        Ok(())
-    }
+/// Gives the functions that differ their old form.
+pub fn wrap(adapter: &mut Adapter) {
+    adapter.wrap("fd_seek", seek);
+    adapter.wrap("fd_filestat_get", |original| filestat(original, 2));
+    adapter.wrap("path_filestat_get", |original| filestat(original, 5));
+    adapter.wrap("poll_oneoff", poll);
 }
 
 fn at(offset: u64) -> MemArg {

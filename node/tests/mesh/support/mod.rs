@@ -7,6 +7,7 @@ mod keys;
 mod load;
 mod node;
 mod ports;
+mod routes;
 mod servers;
 mod web;
 
@@ -16,6 +17,7 @@ pub use clock::{faketime, up_at};
 pub use keys::Keys;
 pub use load::Load;
 pub use node::{Mesh, Node, ORBWEAVE, Said, damage};
+pub use routes::ROUTES;
 pub use servers::{PASSWORD, Server};
 pub use web::{Web, web, web_announced, web_chunked, web_form, web_method, web_put};
 
@@ -72,6 +74,11 @@ pub const fn secs(n: u64) -> Duration {
 pub fn component(name: &str) -> PathBuf {
     let dist = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../components/dist");
     dist.join(format!("{name}.wasm"))
+}
+
+/// A guest for WASI 0.3, of the runtime's own tests.
+pub fn async_guest(name: &str) -> PathBuf {
+    PathBuf::from(env!("CARGO_MANIFEST_DIR")).join(format!("wasm/tests/guests/built/{name}.wasm"))
 }
 
 /// What the guest `write-output` writes: its first lines say how.
