@@ -17,9 +17,8 @@ const HELD_BYTES_MAX: usize = 1 << 20;
 /// the rest to standard error.
 pub async fn print_all(client: &Client, job: &JobView, only: Option<u32>) -> Result<(), Failure> {
     for lot in lots_of(job, only) {
-        let (first, end) = lot.tasks;
         if let Some(why) = &lot.why {
-            output::note(&format!("tasks {first} to {}: {why}", end.saturating_sub(1)));
+            output::note(&format!("{}: {why}", tasks_in_words(lot.tasks)));
         } else if let Some(receipt) = &lot.receipt {
             let mut printer = Printer { only, held: Some(Vec::new()) };
             read_lot(client, job, lot, receipt, |task, part| printer.take(task, part)).await?;
@@ -63,13 +62,17 @@ pub async fn read_lot(
     reader.finish().map_err(Failure::new)?;
     // Its worker signed for these bytes, and for one output of each task.
     if Hash(*hasher.finalize().as_bytes()) != receipt.output || task != lot.tasks.1 {
-        let (first, last) = (lot.tasks.0, lot.tasks.1.saturating_sub(1));
-        return Err(Failure::new(format!(
-            "what was printed of tasks {first} to {last} is not what their worker signed for"
-        ))
-        .fix("do not rely on it: ask another node, with --dir or --admin"));
+        let tasks = tasks_in_words(lot.tasks);
+        return Err(Failure::new(format!("what was printed of {tasks} is not what the worker signed for"))
+            .fix("do not rely on it: ask another node, with --dir or --admin"));
     }
     Ok(())
+}
+
+/// The tasks from the first up to, and without, the end.
+fn tasks_in_words((first, end): (u32, u32)) -> String {
+    let last = end.saturating_sub(1);
+    if first == last { format!("task {first}") } else { format!("tasks {first} to {last}") }
 }
 
 /// Prints the parts of a pack.
@@ -110,5 +113,16 @@ fn note(task: u32, end: &TaskOutput) {
         (Some(why), _) => output::note(&format!("task {task} failed: {why}")),
         (None, None | Some(0)) => {}
         (None, Some(status)) => output::note(&format!("task {task} ended with status {status}")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_task_is_no_range() {
+        assert_eq!(tasks_in_words((0, 1)), "task 0");
+        assert_eq!(tasks_in_words((2, 5)), "tasks 2 to 4");
     }
 }

@@ -78,8 +78,26 @@ fn read_with(words: &[OsString], is_read: impl Fn(&OsStr) -> bool) -> Result<Cli
     Cli::from_arg_matches(&matches).map_err(|error| error.format(&mut command))
 }
 
+/// What to write where `deploy` or `plan` was given a file or an image without a flag.
+fn manifest_tip(error: &clap::Error) -> Option<String> {
+    let Some(ContextValue::String(word)) = error.get(ContextKind::InvalidArg) else { return None };
+    let within = within(error);
+    let command = within.split(' ').next().filter(|command| matches!(*command, "deploy" | "plan"))?;
+    if error.kind() != ErrorKind::UnknownArgument || word.starts_with('-') {
+        return None;
+    }
+    Some(if word.ends_with(".yaml") || word.ends_with(".yml") {
+        format!("a manifest is named with -f: `orbweave {command} -f {word}`")
+    } else {
+        format!("write `orbweave {command} -f MANIFEST`, and name the component in its `spec.component`")
+    })
+}
+
 /// Names the command that was meant, where another platform calls it so.
 fn explain(mut error: clap::Error) -> clap::Error {
+    if let Some(tip) = manifest_tip(&error) {
+        return with_tip(error, &tip);
+    }
     let Some(ContextValue::String(word)) = error.get(ContextKind::InvalidSubcommand) else { return error };
     let phrase = format!("{}{word}", within(&error));
     let deed = DEEDS.iter().find(|(words, _)| words.contains(&phrase.as_str()));
@@ -129,6 +147,9 @@ mod tests {
             ("orbweave job status", "`orbweave job get`"),
             ("orbweave job list", "'ls'"),
             ("orbweave deplyo", "'deploy'"),
+            ("orbweave deploy app.yaml", "`orbweave deploy -f app.yaml`"),
+            ("orbweave deploy hello.wasm", "`spec.component`"),
+            ("orbweave plan registry.example/app:1", "`orbweave plan -f MANIFEST`"),
         ] {
             let said = refused(line);
             assert!(said.contains(meant), "{line}: {said}");

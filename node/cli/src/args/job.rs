@@ -45,7 +45,7 @@ pub struct JobRunArgs {
     /// Run it though the nodes that would know a job of this name are out of reach: it may run twice
     #[arg(long)]
     pub force: bool,
-    /// Run a task for each of these files, which is its standard input; a folder stands for the files in it
+    /// Run a task for each of these files, which is its standard input; a folder stands for the files in it, '-' for standard input
     #[arg(short, long, value_name = "FILE", num_args = 1.., conflicts_with_all = ["lines", "tasks"])]
     pub input: Vec<PathBuf>,
     /// Run a task for each line of this file, which is its standard input; '-' reads the lines from standard input

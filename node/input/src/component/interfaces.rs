@@ -48,6 +48,12 @@ impl Interfaces {
         }
         let exports = if self.exports.is_empty() { "nothing".to_owned() } else { self.exports.join(", ") };
         let why = format!("it cannot answer HTTP requests: it exports no {HTTP_HANDLERS}, but {exports}");
+        if self.is_command() && self.exports.len() == 1 {
+            return Some((
+                why,
+                "it runs to its end: run it with `orbweave job run`, or build a component that handles HTTP",
+            ));
+        }
         Some((why, "leave that out and use `orbweave call`, or build a component that handles HTTP"))
     }
 }
@@ -129,5 +135,14 @@ mod tests {
     fn a_component_that_is_cut_off_is_refused() {
         // An export section that promises more than there is.
         assert!(matches!(of(b"\0asm\x0d\0\x01\0\x0b\x7f"), Err(InterfacesError::Malformed(_))));
+    }
+
+    #[test]
+    fn a_program_with_a_route_is_sent_to_job_run() {
+        let fix = |export: &str| {
+            Interfaces { imports: Vec::new(), exports: vec![export.to_owned()] }.unroutable().unwrap().1
+        };
+        assert!(fix("wasi:cli/run@0.2.0").contains("`orbweave job run`"));
+        assert!(fix("team:app/sums").contains("`orbweave call`"));
     }
 }

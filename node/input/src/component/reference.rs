@@ -93,6 +93,9 @@ impl FromStr for Reference {
 
     fn from_str(text: &str) -> Result<Self, ReferenceError> {
         let text = text.strip_prefix(IMAGE_SCHEME).unwrap_or(text);
+        if let Some((scheme @ ("http" | "https" | "docker"), _)) = text.split_once("://") {
+            return Err(ReferenceError::Malformed(format!("begins with {scheme}://: leave that out")));
+        }
         let (registry, rest) = match text.split_once('/') {
             Some((first, rest)) if is_registry(first) => (canonical(first), rest),
             // A tag or a digest, and no host: Docker Hub is meant, where names have two parts.
@@ -240,6 +243,9 @@ mod tests {
             ("ghcr.io/team/app:", "has the tag \"\""),
             ("ghcr.io/team/app:a b", "has the tag \"a b\""),
             ("ghcr.io/team/app@sha256:12", "has the digest \"sha256:12\""),
+            ("http://127.0.0.1:5000/team/app:2", "begins with http://: leave that out"),
+            ("https://ghcr.io/team/app", "begins with https://: leave that out"),
+            ("docker://ghcr.io/team/app:1", "begins with docker://: leave that out"),
             ("ghcr.io/", "has the name \"\""),
             ("ghcr.io/a//b", "has the name \"a//b\""),
         ] {

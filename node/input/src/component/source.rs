@@ -28,6 +28,11 @@ impl Source {
             return Err(Failure::new(format!("{text} is a web address, and no component is read from one"))
                 .fix("download it and name the file, or name an image in a registry: registry.example/team/app:1.2"));
         }
+        if let Some(path) = text.strip_prefix("file://") {
+            let path = path.strip_prefix("localhost").filter(|rest| rest.starts_with('/')).unwrap_or(path);
+            return Err(Failure::new(format!("{text} is a URL, and a file is named by its path"))
+                .fix(format!("leave out file:// and write {path}")));
+        }
         match text.parse() {
             Ok(reference) if !is_path(Path::new(""), given) => Ok(Self::Registry(reference)),
             Err(error @ ReferenceError::Malformed(_)) if !is_path(Path::new(""), given) => {
@@ -75,14 +80,44 @@ fn is_path(folder: &Path, given: &Path) -> bool {
 fn missing(given: &Path, is_reference: bool) -> Failure {
     let text = given.display().to_string();
     let path = "build it, or correct the path: in a manifest it is relative to the manifest's folder";
-    let fix = if is_reference && !text.contains(':') {
+    let fix = if let Some(fix) = of_windows(&text).or_else(|| in_other_case(given)) {
+        fix
+    } else if is_reference && !text.contains(':') {
         format!("{path}; for an image in a registry write its tag too: {text}:latest")
-    } else if !is_reference && text.contains([':', '@']) {
+    } else if !is_reference
+        && text.contains([':', '@'])
+        && format!("registry.example/{text}").parse::<Reference>().is_ok()
+    {
         format!("{path}; for an image write the registry too: registry.example/{text}")
     } else {
         path.to_owned()
     };
     Failure::new(format!("cannot read the component {text}: there is no such file")).fix(fix)
+}
+
+/// What to write for a path of Windows. A manifest's folder may stand in front of it.
+fn of_windows(text: &str) -> Option<String> {
+    let is_drive = |part: &str| matches!(part.as_bytes(), [letter, b':'] if letter.is_ascii_alphabetic());
+    if let Some(drive) = text.split(['/', '\\']).find(|part| is_drive(part)) {
+        return Some(format!(
+            "{drive} is a drive of Windows: write the file's path on this machine, with / and no backslashes; in a manifest it is relative to the manifest's folder"
+        ));
+    }
+    let written = text.split('/').find(|part| part.contains('\\'))?;
+    Some(format!(
+        "backslashes do not separate folders here: write {} for {written}",
+        written.replace('\\', "/")
+    ))
+}
+
+/// What to write where the first part of a path that is missing is there in other capitals.
+fn in_other_case(given: &Path) -> Option<String> {
+    let absent = given.ancestors().take_while(|path| path.file_name().is_some() && !is_there(path)).last()?;
+    let written = absent.file_name()?.to_str()?;
+    let entries = std::fs::read_dir(Path::new(".").join(absent.parent()?)).ok()?;
+    let names = entries.filter_map(|entry| entry.ok()?.file_name().into_string().ok());
+    let name = names.filter(|name| name != written && name.to_lowercase() == written.to_lowercase()).min()?;
+    Some(format!("upper and lower case differ here: write {name} for {written}"))
 }
 
 #[cfg(test)]
@@ -123,6 +158,25 @@ mod tests {
         ] {
             let said = Source::of(Path::new(text)).unwrap_err().to_string();
             assert!(said.contains(what), "{text}: {said}");
+        }
+    }
+
+    #[test]
+    fn a_path_as_other_systems_write_it_is_told_its_spelling() {
+        let folder = tempfile::tempdir().unwrap();
+        std::fs::write(folder.path().join("x.wasm"), "").unwrap();
+        let named = |text: &str| Source::of(&within(folder.path(), Path::new(text)));
+        for (text, what) in [
+            (r"C:\w\x.wasm", "C: is a drive of Windows"),
+            (r".\x.wasm", r"write ./x.wasm for .\x.wasm"),
+            ("file:///tmp/x.wasm", "leave out file:// and write /tmp/x.wasm"),
+        ] {
+            let said = named(text).unwrap_err().to_string();
+            assert!(said.contains(what) && !said.contains("registry.example"), "{text}: {said}");
+        }
+        // Some file systems find it as it is.
+        if let Err(failure) = named("X.wasm") {
+            assert!(failure.to_string().contains("write x.wasm for X.wasm"), "{failure}");
         }
     }
 }

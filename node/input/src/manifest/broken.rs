@@ -3,7 +3,7 @@
 
 use super::characters::{self, Stray};
 use super::error::ManifestError;
-use super::tree::{Place, parser};
+use super::tree::{Place, check_size, parser};
 use serde_saphyr::granit_parser::{ErrorKind, Event, ScanError};
 
 /// Lines around an error in which its cause is looked for: a parser may give up where a value begins
@@ -26,6 +26,29 @@ pub(super) fn with_cause(error: ManifestError, text: &str, place: Place) -> Mani
         Some((place, cause)) => ManifestError { place: Some(place), ..error }.help(cause),
         None => error,
     }
+}
+
+/// Reads a text, and blames unusual spaces that indent it for an error that ordinary ones do not give.
+/// To YAML they are part of a name, so that the text may well be YAML, but of another shape.
+pub(super) fn minding_indentation<T>(
+    text: &str,
+    read: impl Fn(&str) -> Result<T, ManifestError>,
+) -> Result<T, ManifestError> {
+    read(text).map_err(|error| {
+        let mut lines = text.lines().enumerate();
+        let stray = lines.find_map(|(index, line)| Stray::in_line(index + 1, characters::indentation(line)));
+        let Some(stray) = stray.filter(|_| check_size(text).is_ok()) else { return error };
+        let mut mended = String::new();
+        for line in text.split_inclusive('\n') {
+            let blanks = characters::indentation(line);
+            mended.push_str(&characters::as_meant(blanks));
+            mended.push_str(&line[blanks.len()..]);
+        }
+        if read(&mended).is_err_and(|other| other == error) {
+            return error;
+        }
+        ManifestError::at(stray.place, "only ordinary spaces indent a line").help(format!("there is {stray}"))
+    })
 }
 
 /// The tab that made the parser give up at this place.

@@ -66,6 +66,12 @@ pub(super) fn as_meant(text: &str) -> String {
     text.chars().map(|c| meant(c).map_or_else(|| c.to_string().into(), |(_, written)| written)).collect()
 }
 
+/// The blanks of any kind that a line begins with.
+pub(super) fn indentation(line: &str) -> &str {
+    let is_blank = |c: char| c == ' ' || meant(c).is_some_and(|(_, written)| written == " ");
+    &line[..line.len() - line.trim_start_matches(is_blank).len()]
+}
+
 /// What a character is called, and what was meant by it; nothing, where it is none of these.
 fn meant(character: char) -> Option<(&'static str, Cow<'static, str>)> {
     let (name, written) = match character {

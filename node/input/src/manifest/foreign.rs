@@ -1,7 +1,7 @@
 //! Manifests of other platforms: what they are, and what their fields are called here.
 
 use super::error::ManifestError;
-use super::tree::{Node, Value};
+use super::tree::{self, Node, Value};
 
 /// Another platform's manifest.
 struct Platform {
@@ -111,6 +111,11 @@ const TEXTS: &[(&str, &str, &str)] = &[
 const DOCKERFILE_HELP: &str = "build the program for wasm32-wasip2, and name the .wasm file in \
                                `spec.component` of a manifest";
 
+/// What a text is that could not be read as a manifest: other platforms take more of YAML.
+pub(super) fn of_refused(text: &str) -> Option<ManifestError> {
+    of_text(text).or_else(|| of_tree(&tree::outline(text)?))
+}
+
 /// What a text is that is no map in YAML.
 pub(super) fn of_text(text: &str) -> Option<ManifestError> {
     let is_comment = |line: &str| line.is_empty() || line.starts_with('#') || line.starts_with("//");
@@ -168,7 +173,6 @@ fn has(node: &Node, path: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::super::tree;
     use super::*;
 
     fn said(text: &str) -> String {

@@ -205,9 +205,12 @@ fn jobs<'de, D: Deserializer<'de>>(d: D) -> Result<BTreeMap<WorkloadName, Job>, 
 impl Job {
     /// The same with its paths relative to a folder.
     pub fn within(&self, folder: &Path) -> Self {
+        // As an input, `-` is standard input on the command line alone: several jobs could not share it.
+        let file =
+            |path: &PathBuf| if path == Path::new("-") { folder.join("./-") } else { folder.join(path) };
         Self {
             component: source::within(folder, &self.component),
-            input: self.input.iter().map(|path| folder.join(path)).collect(),
+            input: self.input.iter().map(file).collect(),
             lines: self.lines.as_ref().map(|path| folder.join(path)),
             ..self.clone()
         }

@@ -97,15 +97,17 @@ pub fn read_jobs_with(
 impl Manifest {
     /// Reads a manifest.
     pub fn parse(text: &str) -> Result<Self, ManifestError> {
-        let tree = document(text)?;
-        de::from_node(&tree).map_err(|e| expand::explain(e, &tree))
+        broken::minding_indentation(text, |text| {
+            let tree = document(text)?;
+            de::from_node(&tree).map_err(|e| expand::explain(e, &tree))
+        })
     }
 }
 
 /// Reads another file of the same kind: unknown fields are errors, and each error has its
 /// line and its field.
 pub fn parse_yaml<T: serde::de::DeserializeOwned>(text: &str) -> Result<T, ManifestError> {
-    de::from_node(&tree::parse(text)?)
+    broken::minding_indentation(text, |text| de::from_node(&tree::parse(text)?))
 }
 
 impl ManifestFile {
@@ -169,7 +171,7 @@ fn jobs_of(tree: &Node) -> Result<jobs::Jobs, ManifestError> {
 
 /// A manifest as a tree, unless it is one of another platform.
 fn document(text: &str) -> Result<Node, ManifestError> {
-    let (tree, next) = tree::parse_first(text).map_err(|error| foreign::of_text(text).unwrap_or(error))?;
+    let (tree, next) = tree::parse_first(text).map_err(|error| foreign::of_refused(text).unwrap_or(error))?;
     let foreign = if tree.text().is_some() { foreign::of_text(text) } else { foreign::of_tree(&tree) };
     match (foreign, next) {
         (Some(error), _) => Err(error),
@@ -184,7 +186,7 @@ fn read_manifest<T>(
     environment: Option<&Environment<'_>>,
     read: fn(&Node) -> Result<T, ManifestError>,
 ) -> Result<(T, Vec<ManifestError>), ManifestError> {
-    let (value, mut remarks) = read_file(path, |text| {
+    let parse = |text: &str| -> Result<(T, Vec<ManifestError>), ManifestError> {
         let mut tree = document(text)?;
         match environment {
             Some(environment) => {
@@ -196,7 +198,8 @@ fn read_manifest<T>(
                 Ok((value, remarks::upon(&tree, true)))
             }
         }
-    })?;
+    };
+    let (value, mut remarks) = read_file(path, |text| broken::minding_indentation(text, parse))?;
     remarks.iter_mut().for_each(|remark| remark.file = Some(path.to_owned()));
     Ok((value, remarks))
 }

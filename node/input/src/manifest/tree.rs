@@ -127,8 +127,18 @@ pub(super) fn second_document(place: Place) -> ManifestError {
 /// Reads the first document, and says where another one begins. One in which nothing is, as after
 /// a closing `---`, is none.
 pub(super) fn parse_first(text: &str) -> Result<(Node, Option<Place>), ManifestError> {
+    first_document(text, false)
+}
+
+/// The first document with the YAML that a manifest does not take: only to tell whose it is. An alias
+/// is not followed, so that a small text makes no large tree.
+pub(super) fn outline(text: &str) -> Option<Node> {
+    first_document(text, true).ok().map(|(document, _)| document)
+}
+
+fn first_document(text: &str, is_lenient: bool) -> Result<(Node, Option<Place>), ManifestError> {
     check_size(text)?;
-    let mut events = Events { text, parser: parser(text) };
+    let mut events = Events { text, parser: parser(text), is_lenient };
     let mut document: Option<Node> = None;
     let mut begins = Place { line: 1, column: 1 };
     while let Some((event, span)) = events.next()? {
@@ -165,6 +175,8 @@ pub(super) fn parser(text: &str) -> Parser<'_, StrInput<'_>> {
 struct Events<'a> {
     text: &'a str,
     parser: Parser<'a, StrInput<'a>>,
+    /// Whether anchors, aliases, tags and repeated keys pass.
+    is_lenient: bool,
 }
 
 impl<'a> Events<'a> {
@@ -186,18 +198,19 @@ impl<'a> Events<'a> {
         let value = match event {
             _ if is_nothing(&event) => Value::Null,
             Event::Scalar(text, style, anchor, tag) => {
-                refuse_extras(anchor, tag.is_some(), place)?;
+                self.refuse_extras(anchor, tag.is_some(), place)?;
                 stray = self.stray(span);
                 Value::Scalar(text.into_owned(), style == ScalarStyle::Plain)
             }
             Event::SequenceStart(_, anchor, tag) => {
-                refuse_extras(anchor, tag.is_some(), place)?;
+                self.refuse_extras(anchor, tag.is_some(), place)?;
                 self.list(depth)?
             }
             Event::MappingStart(_, anchor, tag) => {
-                refuse_extras(anchor, tag.is_some(), place)?;
+                self.refuse_extras(anchor, tag.is_some(), place)?;
                 self.map(depth)?
             }
+            _ if self.is_lenient => Value::Null,
             _ => return Err(extra("an alias", place)),
         };
         Ok(Node { place, value, stray })
@@ -225,12 +238,17 @@ impl<'a> Events<'a> {
                     Some(key) => entries.push((key, self.node(event, &span, depth + 1)?)),
                     None => {
                         let place = place_of(&span);
-                        let Event::Scalar(name, ..) = event else {
-                            let error = ManifestError::at(place, "a field's name must be a text");
-                            return Err(broken::with_cause(error, self.text, place));
+                        let name = match event {
+                            Event::Scalar(name, ..) => name.into_owned(),
+                            Event::Alias(_) if self.is_lenient => String::new(),
+                            _ => {
+                                let error = ManifestError::at(place, "a field's name must be a text");
+                                return Err(broken::with_cause(error, self.text, place));
+                            }
                         };
-                        let name = name.into_owned();
-                        if let Some(first) = lines.insert(name.clone(), place.line) {
+                        if let Some(first) = lines.insert(name.clone(), place.line)
+                            && !self.is_lenient
+                        {
                             let message = format!("`{name}` is given twice, first on line {first}");
                             return Err(ManifestError::at(place, message).help("leave one"));
                         }
@@ -239,6 +257,15 @@ impl<'a> Events<'a> {
                 },
                 _ => {}
             }
+        }
+    }
+
+    fn refuse_extras(&self, anchor: usize, tagged: bool, place: Place) -> Result<(), ManifestError> {
+        match (anchor != 0, tagged) {
+            _ if self.is_lenient => Ok(()),
+            (true, _) => Err(extra("an anchor", place)),
+            (_, true) => Err(extra("a tag", place)),
+            _ => Ok(()),
         }
     }
 
@@ -259,14 +286,6 @@ fn is_nothing(event: &Event<'_>) -> bool {
 
 fn place_of(span: &Span) -> Place {
     Place::of(&span.start)
-}
-
-fn refuse_extras(anchor: usize, tagged: bool, place: Place) -> Result<(), ManifestError> {
-    match (anchor != 0, tagged) {
-        (true, _) => Err(extra("an anchor", place)),
-        (_, true) => Err(extra("a tag", place)),
-        _ => Ok(()),
-    }
 }
 
 fn extra(what: &str, place: Place) -> ManifestError {

@@ -121,12 +121,15 @@ pub(super) fn is_likely(text: &str) -> bool {
 }
 
 /// What a catalogue said instead of giving elements.
-fn notice(text: &str) -> String {
+pub(super) fn notice(text: &str) -> String {
     let text = text.trim();
     if text.starts_with('<') {
         return "this is a web page, and no elements: fetch the text of two lines, or the OMM".to_owned();
     }
-    let shown: String = text.lines().next().unwrap_or_default().chars().take(NOTICE_CHARS_MAX).collect();
+    // The first line of JSON may be a bracket alone.
+    let lines = if text.starts_with(['{', '[']) { NOTICE_CHARS_MAX } else { 1 };
+    let begin: Vec<&str> = text.lines().take(lines).map(str::trim).collect();
+    let shown: String = begin.join(" ").chars().take(NOTICE_CHARS_MAX).collect();
     format!("there are no elements, but {shown:?}: ask the catalogue again, later or for another number")
 }
 

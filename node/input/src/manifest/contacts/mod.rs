@@ -2,6 +2,7 @@
 //! scheduled links, a site for one that satellites pass over.
 
 mod elements;
+mod notice;
 mod omm;
 mod passes;
 mod remarks;
@@ -24,6 +25,8 @@ use time::format_description::well_known::Rfc3339;
 
 /// No number of a shell is larger, nor an altitude in kilometres; the chart has the true bounds.
 const MANY: u32 = 1_000_000;
+/// The outermost fields of a file.
+const FIELDS: [&str; 5] = ["tle", "omm", "walker", "site", "passes"];
 
 /// Reads a file of contacts. What it says was checked: a node can start with it.
 pub fn read(path: &Path) -> Result<LinkPlan, ManifestError> {
@@ -31,7 +34,11 @@ pub fn read(path: &Path) -> Result<LinkPlan, ManifestError> {
 }
 
 fn parse(text: &str) -> Result<LinkPlan, ManifestError> {
-    let tree = match tree::parse(text) {
+    let parsed = tree::parse(text);
+    if notice::is_notice(text, parsed.as_ref().ok()) {
+        return Err(ManifestError::new(elements::notice(text)));
+    }
+    let tree = match parsed {
         Ok(tree) => tree,
         Err(error) if has_fields(text) => return Err(error),
         Err(_) if elements::is_likely(text) || text.trim_start().starts_with('<') => {
@@ -75,7 +82,7 @@ pub(super) fn of_tree(tree: &Node) -> Result<LinkPlan, ManifestError> {
 /// Whether a text has a field of this format, however wrong it is otherwise.
 fn has_fields(text: &str) -> bool {
     let is_field = |line: &str| {
-        ["tle", "omm", "walker", "site", "passes"].iter().any(|name| {
+        FIELDS.iter().any(|name| {
             line.trim_start().strip_prefix(name).is_some_and(|rest| rest.trim_start().starts_with(':'))
         })
     };

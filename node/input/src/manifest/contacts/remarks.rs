@@ -6,6 +6,8 @@ use orbweave_model::Wall;
 const DAY_MS: u64 = 86_400_000;
 /// SGP4 strays by one to three kilometres a day, and from about here on by more each day.
 const ELEMENTS_AGE_DAYS_MAX: u64 = 30;
+/// By now drag and manoeuvres may have put a low satellite anywhere along its orbit.
+const ELEMENTS_USABLE_DAYS_MAX: u64 = 180;
 /// Beyond this nothing is computed.
 const ELEMENTS_DAYS_MAX: u64 = 3_650;
 
@@ -21,6 +23,8 @@ pub fn remarks(plan: &LinkPlan, now: Wall) -> Vec<String> {
             let age = span(days);
             let effect = if days > ELEMENTS_DAYS_MAX {
                 "no pass can be computed from them"
+            } else if days > ELEMENTS_USABLE_DAYS_MAX {
+                "they are useless, as the real passes come at quite other times"
             } else {
                 "passes are computed wrongly by seconds to minutes"
             };

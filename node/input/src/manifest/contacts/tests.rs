@@ -154,6 +154,38 @@ fn what_a_catalogue_says_instead_of_elements_is_quoted() {
 }
 
 #[test]
+fn a_notice_with_a_colon_is_quoted_and_a_misspelt_field_is_no_notice() {
+    for (text, quoted) in [
+        ("Invalid query: \"CATNR=x\"\n", "Invalid query"),
+        ("Invalid query: \"CATNR=x\" (x is not an integer)\n", "not an integer"),
+        ("404: Not Found", "Not Found"),
+        ("error: query: too many\n", "too many"),
+        ("{\"error\":\"no such object\"}", "no such object"),
+        ("[{\"error\":\"rate limit\"}]", "rate limit"),
+        ("{\n  \"error\": {\n    \"message\": \"too many\"\n  }\n}\n", "too many"),
+    ] {
+        let error = said(text);
+        assert!(
+            error.starts_with("manifest: there are no elements, but") && error.contains(quoted),
+            "{text}: {error}"
+        );
+    }
+    assert!(said("<p>Error: not found</p>\n").contains("this is a web page"));
+    for text in [
+        SITE.replace("site", "sit"),
+        SITE.replace("site", "Site"),
+        SITE.replace("site", "ground station"),
+        SITE.replace("latitude", "lattitude"),
+        TLE.replace("tle", "tel"),
+        WALKER.replace("walker", "Walkr"),
+        format!("status: active\n{SITE}"),
+        "{\"status\": \"active\", \"passes\": []}".to_owned(),
+    ] {
+        assert!(said(&text).contains("unknown field"), "{text}: {}", said(&text));
+    }
+}
+
+#[test]
 fn passes_may_be_in_any_order_and_what_is_wrong_with_one_is_named_with_its_line() {
     let table = |passes: &[(&str, &str)]| {
         let pass = |(begins, ends): &(&str, &str)| {
@@ -183,8 +215,8 @@ fn what_is_of_no_use_any_more_is_remarked_upon() {
     let remark = |text: &str, now: &str| remarks(&parse(text).unwrap(), at(now));
     assert!(remark(LINES, "2026-08-20T00:00:00Z").is_empty());
     assert_eq!(
-        remark(LINES, "2032-08-20T00:00:00Z"),
-        ["the elements are 6 years old (2026-07-30 20:40:53 UTC), and passes are computed wrongly by \
+        remark(LINES, "2026-10-10T00:00:00Z"),
+        ["the elements are 2 months old (2026-07-30 20:40:53 UTC), and passes are computed wrongly by \
              seconds to minutes: fetch newer ones"]
     );
     assert!(remark(LINES, "2038-01-01T00:00:00Z")[0].contains("no pass can be computed"));
@@ -196,6 +228,19 @@ fn what_is_of_no_use_any_more_is_remarked_upon() {
         remark(passes, "2026-12-21T00:00:00Z"),
         ["all passes are over, the last one since 23 days (2026-11-27 20:10:00 UTC): write those that come"]
     );
+}
+
+#[test]
+fn elements_of_more_than_half_a_year_are_called_useless() {
+    let remark = |now: &str| remarks(&parse(LINES).unwrap(), Time::from_str(now).unwrap().0).remove(0);
+    assert_eq!(
+        remark("2032-08-20T00:00:00Z"),
+        "the elements are 6 years old (2026-07-30 20:40:53 UTC), and they are useless, as the real passes \
+         come at quite other times: fetch newer ones"
+    );
+    assert!(remark("2027-01-20T00:00:00Z").contains("by seconds to minutes"));
+    assert!(remark("2027-02-01T00:00:00Z").contains("useless"));
+    assert!(remark("2020-01-01T00:00:00Z").contains("useless"));
 }
 
 #[test]

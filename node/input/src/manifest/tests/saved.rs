@@ -108,6 +108,13 @@ fn a_character_that_looks_like_another_one_is_named_with_its_place() {
 }
 
 #[test]
+fn no_break_spaces_that_indent_are_named_whatever_error_follows() {
+    let text = "apiVersion: orbweave.dev/v1alpha1\nkind: Service\nmetadata:\n  name: a\nspec:\n  component: a.wasm\n";
+    let error = error_of(&text.replace("  ", "\u{a0}\u{a0}"));
+    assert!(error.starts_with("manifest:4:1: ") && error.contains("a no-break space (U+00A0)"), "{error}");
+}
+
+#[test]
 fn a_tab_that_indents_is_reported_where_it_stands_and_nowhere_else() {
     let lines = |begin: &str| WHOLE.lines().map(|line| format!("{begin}{line}\n")).collect::<String>();
     for (text, place) in [
@@ -180,4 +187,24 @@ fn another_kind_or_platform_is_named_before_its_fields() {
     assert!(error_of(kubernetes).contains("a manifest of Kubernetes"), "{}", error_of(kubernetes));
     assert!(error_of("FROM rust:1\nRUN cargo build\n").contains("a Dockerfile"));
     assert!(error_of("just a text\n").contains("must be a map"));
+}
+
+#[test]
+fn another_platform_is_named_though_it_has_more_yaml_than_ours() {
+    for (text, name) in [
+        ("x-env: &e {A: b}\nservices:\n  web:\n    environment: *e\n", "a Compose file"),
+        ("x-a: &a {A: b}\nx-b: &b {B: c}\nservices:\n  web:\n    <<: *a\n    <<: *b\n", "a Compose file"),
+        ("x-name: &n web\nservices:\n  *n : {image: nginx}\n", "a Compose file"),
+        ("services:\n  web:\n    ports: !reset []\n", "a Compose file"),
+        (
+            "apiVersion: apps/v1\nmetadata: {labels: &l {a: b}}\nspec: {selector: *l}\n",
+            "a manifest of Kubernetes",
+        ),
+        ("apiVersion: !!str core.oam.dev/v1beta1\n", "a wadm application"),
+    ] {
+        let said = error_of(text);
+        assert!(said.starts_with(&format!("manifest: this is {name}")), "{text}: {said}");
+    }
+    let ours = with("replicas: 3", "replicas: &r 3");
+    assert!(ours.contains("an anchor is more YAML"), "{ours}");
 }
