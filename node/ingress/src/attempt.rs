@@ -3,7 +3,9 @@
 
 use super::body::{self, BODY_TIME_MAX, BodyError, Held, HoldTime, Holding, IngressBody, ends_with_head};
 use super::failure::CallFailure;
-use super::frame::{self, HEAD_BYTES_MAX, HEADERS_ADDED, HEADERS_MAX, Header, RequestHead, ResponseHead};
+use super::frame::{
+    self, HEAD_BYTES_MAX, HEADERS_ADDED, HEADERS_MAX, Header, RequestHead, ResponseHead, WireFailure,
+};
 use super::mesh::{LocalService, Mesh};
 use super::slow::discarded;
 use super::traffic::{Outstanding, Traffic};
@@ -11,9 +13,10 @@ use super::way::Target;
 use bytes::Bytes;
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE, HOST};
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode};
-use http_body_util::BodyExt;
+use http_body_util::{BodyExt, LengthLimitError};
 use orbweave_model::{NodeId, WorkloadName};
 use orbweave_net::StreamKind;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
@@ -95,7 +98,8 @@ pub async fn run<M: Mesh>(
             }
             response?
         }
-        Ready::Remote(send, recv) => remote::<M>(call, target, send, recv, body, deadline).await?,
+        // Boxed: every request would copy the room that it takes.
+        Ready::Remote(send, recv) => Box::pin(remote::<M>(call, target, send, recv, body, deadline)).await?,
     };
     if ends_with_head(&call.method, response.status()) {
         // A node of the first version sends a body all the same, or says that it broke off.
@@ -131,7 +135,7 @@ async fn local<S: LocalService>(
 ) -> Result<Response<IngressBody>, CallFailure> {
     let allowed = deadline.saturating_duration_since(Instant::now());
     let request = to_request(call, body)?;
-    match timeout_at(deadline, service.http(request, allowed)).await {
+    match timeout_at(deadline, pin!(service.http(request, allowed))).await {
         Ok(response) => response.map(strip),
         Err(_) => Err(CallFailure::DeadlineExceeded(allowed)),
     }
@@ -178,7 +182,9 @@ async fn send_request<W: AsyncWrite + Unpin>(
                 }
             }
             Err(e) => {
-                frame::close_body(&mut send, false).await?;
+                let why = if e.is::<LengthLimitError>() { body::too_long() } else { e.to_string() };
+                let (code, text) = CallFailure::BadRequest(why).to_wire();
+                frame::abort_body(&mut send, &WireFailure { code, text }).await?;
                 return Err(e);
             }
         }
@@ -231,6 +237,10 @@ const HOP_BY_HOP: [&str; 8] = [
 
 /// Takes away what ends at this hop, and what `connection` names.
 pub fn strip_hop_headers(headers: &mut HeaderMap) {
+    // Most messages have none, and one look at each name is cheaper than a search for each of these.
+    if !headers.keys().any(|name| HOP_BY_HOP.contains(&name.as_str())) {
+        return;
+    }
     let named: Vec<HeaderName> = headers
         .get_all(http::header::CONNECTION)
         .iter()

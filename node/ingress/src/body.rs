@@ -134,6 +134,11 @@ pub fn limited(body: IngressBody, max: usize) -> (IngressBody, impl Future<Outpu
     (body.boxed_unsync(), exceeded)
 }
 
+/// What is said of a request whose body is too long.
+pub(super) fn too_long() -> String {
+    format!("a body has at most {} bytes", orbweave_model::limit::BODY_BYTES_MAX)
+}
+
 /// Whether an answer to such a request, with such a status, ends with its head (RFC 9110,
 /// section 6.4.1). Its `content-length` then says how long the body would be.
 pub fn ends_with_head(method: &Method, status: StatusCode) -> bool {

@@ -1,5 +1,6 @@
 //! One connection of a client: which version of HTTP it speaks, and within what bounds.
 
+use super::body::IngressBody;
 use super::forwarded::Sender;
 use super::frame::{HEAD_BYTES_MAX, HEADERS_MAX};
 use super::http2::{self, Streams};
@@ -8,6 +9,9 @@ use super::mesh::Mesh;
 use super::server;
 use super::slow::{DISCARD_TIME_MAX, DISCARDED_BYTES_MAX, StallBound};
 use super::tls::ALPN_HTTP_2;
+use futures::future::BoxFuture;
+use http::{Request, Response};
+use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -31,9 +35,34 @@ const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(10);
 /// What a client of HTTP/2 may still take of its last answers once the connection is idle.
 const LINGER_TIME_MAX: Duration = Duration::from_secs(60);
 
+/// Who answers requests. It hides the type of the mesh, so that hyper's server is compiled in this crate, as one unit,
+/// and not scattered over the units of its caller.
+pub type Handler = Arc<dyn Fn(Sender, Request<Incoming>) -> Answering + Send + Sync>;
+type Answering = BoxFuture<'static, Response<IngressBody>>;
+
+/// The handler of a mesh behind this door.
+pub fn handler<M: Mesh>(mesh: M, door: Arc<Door>) -> Handler {
+    let shared = Arc::new((mesh, door));
+    Arc::new(move |sender, request| {
+        let shared = shared.clone();
+        Box::pin(async move { server::answer(&shared.0, sender, &shared.1.proxies, request).await })
+    })
+}
+
 /// Serves one connection until its client or `closing` ends it.
-pub async fn serve<M: Mesh>(
-    mesh: M,
+pub fn serve(
+    handler: Handler,
+    door: Arc<Door>,
+    socket: TcpStream,
+    from: SocketAddr,
+    closing: CancellationToken,
+) -> BoxFuture<'static, ()> {
+    // Unboxed, the future would be compiled where it is polled.
+    Box::pin(served(handler, door, socket, from, closing))
+}
+
+async fn served(
+    handler: Handler,
     door: Arc<Door>,
     socket: TcpStream,
     from: SocketAddr,
@@ -46,7 +75,7 @@ pub async fn serve<M: Mesh>(
     };
     let Ok(Ok(opening)) = opening else { return };
     let connection = Connection {
-        mesh,
+        handler,
         sender: Sender { address: from.ip(), https: door.tls.is_some() },
         door: door.clone(),
         closing,
@@ -95,8 +124,8 @@ async fn opening(socket: &TcpStream) -> io::Result<Opening> {
     }
 }
 
-struct Connection<M> {
-    mesh: M,
+struct Connection {
+    handler: Handler,
     sender: Sender,
     door: Arc<Door>,
     closing: CancellationToken,
@@ -104,7 +133,7 @@ struct Connection<M> {
 
 type Ended = Result<(), Box<dyn std::error::Error + Send + Sync>>;
 
-impl<M: Mesh> Connection<M> {
+impl Connection {
     async fn tls<S>(self, tls: &TlsAcceptor, socket: S) -> Ended
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
@@ -120,10 +149,10 @@ impl<M: Mesh> Connection<M> {
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
-        let Self { mesh, sender, door, closing } = self;
+        let Self { handler, sender, closing, .. } = self;
         let service = service_fn(move |request| {
-            let (mesh, door) = (mesh.clone(), door.clone());
-            async move { Ok::<_, Infallible>(server::answer(&mesh, sender, &door.proxies, request).await) }
+            let answer = handler(sender, request);
+            async move { Ok::<_, Infallible>(answer.await) }
         });
         let serving = http1::Builder::new()
             .timer(TokioTimer::new())
@@ -143,14 +172,11 @@ impl<M: Mesh> Connection<M> {
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
-        let Self { mesh, sender, door, closing } = self;
+        let Self { handler, sender, door, closing } = self;
         let streams = Streams::new(door.stall_time_max);
         let service = service_fn(move |request| {
-            let (mesh, door) = (mesh.clone(), door.clone());
-            async move {
-                let answer = server::answer(&mesh, sender, &door.proxies, request).await;
-                Ok::<_, Infallible>(http2::watched(answer))
-            }
+            let answer = handler(sender, request);
+            async move { Ok::<_, Infallible>(http2::watched(answer.await)) }
         });
         let serving = http2::builder(streams.clone()).serve_connection(TokioIo::new(socket), service);
         tokio::pin!(serving);

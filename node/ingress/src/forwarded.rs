@@ -32,6 +32,9 @@ pub struct Sender {
 pub fn write(headers: &mut HeaderMap, sender: Sender, host: Option<&str>, proxies: &TrustedProxies) -> bool {
     if !proxies.contains(sender.address) {
         remove_claims(headers);
+        let hop = Hop::new(sender, host);
+        insert(headers, hop.to_string(), hop.node.to_string(), sender.https, host);
+        return sender.https;
     }
     let mut hops = hops_before(headers);
     let words = |name: &HeaderName| list(headers, name).map(str::to_owned).collect::<Vec<_>>();
@@ -55,19 +58,23 @@ pub fn write(headers: &mut HeaderMap, sender: Sender, host: Option<&str>, proxie
 
     let senders: Vec<String> = hops.iter().map(|hop| hop.node.to_string()).collect();
     let elements: Vec<String> = hops.iter().map(ToString::to_string).collect();
-    let mut insert = |name, value: &str| {
-        // All of it was read from headers, or is ours: it is well formed.
-        if let Ok(value) = HeaderValue::from_str(value) {
+    insert(headers, elements.join(", "), senders.join(", "), https, host_asked.as_deref().or(host));
+    https
+}
+
+fn insert(headers: &mut HeaderMap, elements: String, senders: String, https: bool, host: Option<&str>) {
+    let values = [
+        (FORWARDED, HeaderValue::try_from(elements).ok()),
+        (FORWARDED_FOR, HeaderValue::try_from(senders).ok()),
+        (FORWARDED_PROTO, Some(HeaderValue::from_static(protocol_name(https)))),
+        (FORWARDED_HOST, host.and_then(|host| HeaderValue::from_str(host).ok())),
+    ];
+    // All of it was read from headers, or is ours: it is well formed.
+    for (name, value) in values {
+        if let Some(value) = value {
             headers.insert(name, value);
         }
-    };
-    insert(FORWARDED, &elements.join(", "));
-    insert(FORWARDED_FOR, &senders.join(", "));
-    insert(FORWARDED_PROTO, protocol_name(https));
-    if let Some(host) = host_asked.as_deref().or(host) {
-        insert(FORWARDED_HOST, host);
     }
-    https
 }
 
 fn protocol_name(https: bool) -> &'static str {
@@ -81,7 +88,8 @@ fn remove_claims(headers: &mut HeaderMap) {
         let name = name.as_str().replace('_', "-");
         name == "forwarded" || name == "x-real-ip" || name.starts_with("x-forwarded")
     };
-    let claims: Vec<HeaderName> = headers.keys().filter(|name| is_claim(name)).cloned().collect();
+    let candidates = headers.keys().filter(|name| name.as_str().starts_with(['f', 'x']));
+    let claims: Vec<HeaderName> = candidates.filter(|name| is_claim(name)).cloned().collect();
     for name in claims {
         headers.remove(name);
     }

@@ -224,7 +224,7 @@ pub async fn close_body<W: AsyncWrite + Unpin>(send: &mut W, complete: bool) -> 
     send.shutdown().await
 }
 
-/// Closes the body of an answer whose source failed, and says why. Nodes of the first
+/// Closes a body whose source failed, and says why. Nodes of the first
 /// version stop reading at the mark, so that the reason can follow it.
 pub async fn abort_body<W: AsyncWrite + Unpin>(send: &mut W, why: &WireFailure) -> io::Result<()> {
     let mut bytes = ABORTED.to_be_bytes().to_vec();

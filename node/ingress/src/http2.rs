@@ -27,7 +27,7 @@ use tracing::debug;
 /// Requests at once on one connection.
 pub const STREAMS_MAX: u32 = 100;
 /// What may have arrived of one request's body and is not read yet …
-const STREAM_WINDOW_BYTES: u32 = 1024 * 1024;
+pub const STREAM_WINDOW_BYTES: u32 = 1024 * 1024;
 /// … and of all on one connection.
 const CONNECTION_WINDOW_BYTES: u32 = 2 * 1024 * 1024;
 /// What of one answer may wait for its client …

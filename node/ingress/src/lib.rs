@@ -35,6 +35,7 @@ pub mod table;
 mod tests;
 pub mod tls;
 mod traffic;
+mod upload;
 mod validity;
 mod way;
 

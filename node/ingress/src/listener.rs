@@ -43,6 +43,7 @@ pub async fn serve<M: Mesh>(
     shutdown: impl Future<Output = ()> + Send,
 ) {
     let (door, closing, tasks) = (Arc::new(door), CancellationToken::new(), TaskTracker::new());
+    let handler = connection::handler(mesh.clone(), door.clone());
     tokio::pin!(shutdown);
     loop {
         let accept = async {
@@ -57,7 +58,8 @@ pub async fn serve<M: Mesh>(
         };
         match accepted {
             Ok((socket, from)) => {
-                let connection = connection::serve(mesh.clone(), door.clone(), socket, from, closing.clone());
+                let connection =
+                    connection::serve(handler.clone(), door.clone(), socket, from, closing.clone());
                 tasks.spawn(async move {
                     let _permit = permit;
                     connection.await;

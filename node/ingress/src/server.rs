@@ -12,6 +12,7 @@ use super::proxies::TrustedProxies;
 use super::slow::discarded;
 use super::table::{MESH_SUFFIX, RouteEntry};
 use super::traffic::Count;
+use super::upload;
 use super::way::{Target, Way};
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE, EXPECT, HOST, RETRY_AFTER, VIA};
 use http::uri::Scheme;
@@ -38,7 +39,9 @@ pub async fn answer<M: Mesh>(
 ) -> Response<IngressBody> {
     let (asks_first, version) = (request.headers().contains_key(EXPECT), request.version());
     let (mut parts, body) = request.into_parts();
-    let body = discarded(body.map_err(BodyError::from).boxed_unsync(), asks_first);
+    let body = body.map_err(BodyError::from).boxed_unsync();
+    let (body, upload_end) = if version == Version::HTTP_2 { upload::End::of(body) } else { (body, None) };
+    let body = discarded(body, asks_first);
     let response = match arrival::admit(&mut parts, sender, proxies) {
         Ok(()) => answer_with(mesh, Request::from_parts(parts, body)).await,
         Err((status, text)) => {
@@ -46,7 +49,11 @@ pub async fn answer<M: Mesh>(
             plain(status, text)
         }
     };
-    if version < Version::HTTP_2 { body::with_its_length(response) } else { response }
+    match upload_end {
+        Some(end) => end.before_that_of(response).await,
+        None if version < Version::HTTP_2 => body::with_its_length(response),
+        None => response,
+    }
 }
 
 /// Answers one request that was admitted, whatever its body came in.
@@ -111,13 +118,14 @@ async fn handle<M: Mesh>(mesh: &M, request: Request<IngressBody>) -> Result<Answ
     if entry.idempotent() {
         repeatable(mesh, entry, call, body, deadline).await
     } else {
+        let body = if call.headers.contains_key(EXPECT) { upload::with_leave(body).await } else { body };
         let (body, too_long) = body::limited(body, limit::BODY_BYTES_MAX);
+        // Boxed: it is large, and would be copied with each future around it.
+        let once = Box::pin(dispatch::once(mesh, entry, &call, body, Way::FROM_HERE, deadline));
         tokio::select! {
             biased;
             () = too_long => Err(too_large()),
-            answer = dispatch::once(mesh, entry, &call, body, Way::FROM_HERE, deadline) => {
-                Ok(answer.map_err(GaveUp::unrepeated)?)
-            }
+            answer = once => Ok(answer.map_err(GaveUp::unrepeated)?),
         }
     }
 }
@@ -146,8 +154,10 @@ async fn repeatable<M: Mesh>(
             return Err(Refused::Client(StatusCode::REQUEST_TIMEOUT, text));
         }
     };
-    // The body is whole now, however it came in.
-    call.headers.remove(CONTENT_LENGTH);
+    // The body is whole now, however it came in. Only this header tells a guest on another node its length.
+    if !bytes.is_empty() || call.headers.contains_key(CONTENT_LENGTH) {
+        call.headers.insert(CONTENT_LENGTH, HeaderValue::from(bytes.len()));
+    }
     Ok(dispatch::repeatable(mesh, Arc::new(call), bytes, entry.deadline, deadline).await?)
 }
 
@@ -156,8 +166,7 @@ fn declared_length(headers: &http::HeaderMap) -> Option<u64> {
 }
 
 fn too_large() -> Refused {
-    let text = format!("a body has at most {} bytes", limit::BODY_BYTES_MAX);
-    Refused::Client(StatusCode::PAYLOAD_TOO_LARGE, text)
+    Refused::Client(StatusCode::PAYLOAD_TOO_LARGE, body::too_long())
 }
 
 fn no_such_service(host: Option<&str>, path: &str) -> String {
@@ -179,6 +188,10 @@ fn passed_on<M: Mesh>(mesh: &M, answer: Answer) -> Response<IngressBody> {
         true => answer.response,
         false => answer.response.map(|body| while_alive(mesh, node, body)),
     };
+    // RFC 9110, section 8.6. Clients of HTTP/2 take a length that no body follows for an error.
+    if response.status() == StatusCode::NO_CONTENT {
+        response.headers_mut().remove(CONTENT_LENGTH);
+    }
     let replica = match answer.target {
         Target::Replica(replica) => format!("{}/{}", node.short(), replica.slot),
         Target::Beyond { .. } => format!("{}/beyond", node.short()),

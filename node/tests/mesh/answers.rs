@@ -1,7 +1,7 @@
 //! Answers are given once and whole, at the node that runs the guest and through another,
 //! on routes that may be repeated and on others.
 
-use crate::support::{Mesh, Node, manifest, secs, turn, web, web_method};
+use crate::support::{Mesh, Node, ROUTES, async_guest, component, secs, turn, until, web, web_method};
 use orbweave_node::ingress::ATTEMPTS_HEADER;
 use std::io::Write as _;
 use std::process::Stdio;
@@ -9,24 +9,14 @@ use std::time::Instant;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-const HOSTS: [&str; 2] = ["again.mesh", "once.mesh"];
-
-/// Two nodes, the second of which runs the guest, on a route of each kind.
 async fn mesh(limits: &str) -> Mesh {
-    let mesh = Mesh::start(&[("n1", &[]), ("n2", &["--label=role=worker"])]).await;
-    for (name, idempotent) in [("again", true), ("once", false)] {
-        let spec = format!(
-            "placement: {{ requires: [role=worker] }}\nlimits: {{ {limits} }}\n\
-             route: {{ host: {name}.mesh, idempotent: {idempotent}, deadline: 5s }}\n"
-        );
-        mesh.nodes[0].deploy(&manifest(name, "answer-as-asked", &spec)).await;
-    }
-    for node in &mesh.nodes {
-        for host in HOSTS {
-            node.answers(host, secs(20)).await;
-        }
-    }
-    mesh
+    Mesh::with_both_routes(
+        &component("answer-as-asked"),
+        &[],
+        &format!("limits: {{ {limits} }}"),
+        "deadline: 5s",
+    )
+    .await
 }
 
 /// What the guest printed of its requests, as its node's log has it.
@@ -40,7 +30,7 @@ async fn a_whole_answer_stands_and_is_given_once_however_its_guest_ends() {
     let _turn = turn().await;
     let mesh = mesh("callTime: 10s").await;
     for (n, node) in mesh.nodes.iter().enumerate() {
-        for host in HOSTS {
+        for host in ROUTES {
             for (k, query) in
                 ["then=exit0", "then=exit1", "then=trap", "bytes=300000&then=trap"].iter().enumerate()
             {
@@ -64,7 +54,7 @@ async fn a_guest_that_traps_within_its_answer_is_not_asked_again_and_its_log_say
     let _turn = turn().await;
     let mesh = mesh("callTime: 10s").await;
     for node in &mesh.nodes {
-        for host in HOSTS {
+        for host in ROUTES {
             let path = format!("/{}?bytes=8&body=half&chunked&then=trap", node.name);
             let broken = web(node.ingress(), host, &path, "").await.unwrap_err();
             assert!(broken.contains("the answer broke off"), "{host} at {}: {broken}", node.name);
@@ -81,7 +71,7 @@ async fn an_answer_that_ends_with_its_head_keeps_its_length() {
     let _turn = turn().await;
     let mesh = mesh("callTime: 10s").await;
     for node in &mesh.nodes {
-        for host in HOSTS {
+        for host in ROUTES {
             for (method, path) in [("HEAD", "/?bytes=70000"), ("GET", "/?bytes=70000&status=304")] {
                 for manner in ["", "&body=always"] {
                     let path = format!("{path}{manner}");
@@ -93,6 +83,7 @@ async fn an_answer_that_ends_with_its_head_keeps_its_length() {
             }
             let answer = web(node.ingress(), host, "/?status=204", "").await.unwrap();
             assert_eq!((answer.status.as_u16(), answer.header(ATTEMPTS_HEADER)), (204, "1"));
+            assert_eq!((answer.header("content-length"), answer.header("via")), ("", "1.1 orbweave"));
         }
     }
 }
@@ -102,7 +93,7 @@ async fn a_body_that_is_written_before_its_head_arrives_whole() {
     let _turn = turn().await;
     let mesh = mesh("callTime: 10s").await;
     for node in &mesh.nodes {
-        for host in HOSTS {
+        for host in ROUTES {
             for bytes in [4_096, 8_192, 5_000_000] {
                 let path = format!("/?body=first&bytes={bytes}");
                 let answer = web(node.ingress(), host, &path, "").await.unwrap();
@@ -127,7 +118,7 @@ async fn events_arrive_as_they_are_sent_and_outlast_the_deadline_of_their_route(
     let _turn = turn().await;
     let mesh = mesh("callTime: 1m").await;
     for node in &mesh.nodes {
-        for host in HOSTS {
+        for host in ROUTES {
             let mut stream = TcpStream::connect(node.ingress()).await.unwrap();
             let ask =
                 format!("GET /?events=4&every=2000 HTTP/1.1\r\nhost: {host}\r\nconnection: close\r\n\r\n");
@@ -144,6 +135,57 @@ async fn events_arrive_as_they_are_sent_and_outlast_the_deadline_of_their_route(
             assert!(begun.elapsed() > secs(5), "longer than the route's deadline");
         }
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_long_poll_is_answered_once_when_its_route_waits_for_it() {
+    let _turn = turn().await;
+    let guest = component("sleep-then-answer");
+    let mesh = Mesh::with_both_routes(&guest, &[], "limits: { callTime: 1m }", "deadline: 1m").await;
+    let polls =
+        mesh.nodes.iter().flat_map(|node| ROUTES.map(|host| (node, host))).map(async |(node, host)| {
+            // Longer than the deadline of a route that names none.
+            let answer = web(node.ingress(), host, "/?ms=11000", "").await.unwrap();
+            let got = (answer.text(), answer.header(ATTEMPTS_HEADER));
+            assert_eq!(got, ("slept 11000 ms\n".to_owned(), "1"), "{host} at {}", node.name);
+        });
+    futures::future::join_all(polls).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_guest_of_wasi_0_3_answers_once_and_whole_too() {
+    let _turn = turn().await;
+    let mesh = Mesh::with_both_routes(&async_guest("serve-async"), &[], "", "").await;
+    for node in &mesh.nodes {
+        for host in ROUTES {
+            for (method, query, expected) in [
+                ("GET", "bytes=9&then=trap", Some((200, 9))),
+                ("GET", "bytes=9&chunked&then=exit0", Some((200, 9))),
+                ("GET", "bytes=300000&chunked&then=trap", Some((200, 300_000))),
+                ("GET", "bytes=300000&then=exit1", Some((200, 300_000))),
+                ("HEAD", "bytes=70000", Some((200, 0))),
+                ("GET", "bytes=70000&status=304", Some((304, 0))),
+                ("GET", "status=204", Some((204, 0))),
+                ("GET", "bytes=8&body=half&chunked&then=trap", None),
+            ] {
+                let path = format!("/as-asked/{}?{query}", node.name);
+                let answer = web_method(node.ingress(), host, method, &path).await;
+                let got = answer.as_ref().ok().map(|answer| (answer.status.as_u16(), answer.body.len()));
+                assert_eq!(got, expected, "{method} {host}{path}: {:?}", answer.err());
+                assert_eq!(
+                    runs(&mesh.nodes[1], host.trim_end_matches(".mesh"), &path).await,
+                    1,
+                    "{host}{path}"
+                );
+            }
+            let sent = vec![7; 1_000_000];
+            assert!(web(node.ingress(), host, "/echo", sent.clone()).await.unwrap().body == sent, "{host}");
+        }
+    }
+    let (program, input) = (async_guest("run-async"), mesh.root.path().join("input"));
+    std::fs::write(&input, "seven b").unwrap();
+    let run = ["job", "run", program.to_str().unwrap(), "--input", input.to_str().unwrap()];
+    assert_eq!(mesh.nodes[0].run(&run).await.ok().trim(), "7");
 }
 
 /// What curl reads, and how it ends, when it sends `bytes` in a way of its own.
@@ -169,12 +211,14 @@ async fn an_upload_that_nobody_reads_ends_with_an_answer_and_not_with_a_broken_p
     let _turn = turn().await;
     let mesh = mesh("callTime: 10s").await;
     for node in &mesh.nodes {
-        for host in HOSTS {
+        for host in ROUTES {
             // curl asks for leave to send where a body is long or its length is not known.
             for (args, bytes) in [
                 (&["--data-binary", "@-"][..], 1_100_000),
                 (&["-T", "-"], 200_000),
                 (&["-T", "-", "-H", "expect:"], 3_000_000),
+                (&["--data-binary", "@-", "--http2-prior-knowledge"], 5_000_000),
+                (&["-T", "-", "--http2-prior-knowledge"], 5_000_000),
             ] {
                 let (code, said) = curl(node, host, "/", args, bytes).await;
                 assert_eq!(code, Some(0), "{args:?} to {host} at {}: {said}", node.name);
@@ -185,5 +229,45 @@ async fn an_upload_that_nobody_reads_ends_with_an_answer_and_not_with_a_broken_p
             assert_eq!(code, Some(0), "{host} at {}: {said}", node.name);
             assert!(said.ends_with(" 413"), "{host} at {}: {said}", node.name);
         }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_guest_that_answers_while_it_reads_gets_its_upload_and_its_log_says_if_that_was_too_long() {
+    let _turn = turn().await;
+    let mesh = Mesh::with_both_routes(&component("echo-body"), &[], "", "").await;
+    for node in &mesh.nodes {
+        for host in ROUTES {
+            let mut stream = TcpStream::connect(node.ingress()).await.unwrap();
+            let ask = format!(
+                "POST / HTTP/1.1\r\nhost: {host}\r\ncontent-length: 5\r\nexpect: 100-continue\r\nconnection: close\r\n\r\n"
+            );
+            stream.write_all(ask.as_bytes()).await.unwrap();
+            let mut leave = [0; 25];
+            stream.read_exact(&mut leave).await.unwrap();
+            assert_eq!(
+                String::from_utf8_lossy(&leave),
+                "HTTP/1.1 100 Continue\r\n\r\n",
+                "{host} at {}",
+                node.name
+            );
+            stream.write_all(b"given").await.unwrap();
+            let mut said = String::new();
+            stream.read_to_string(&mut said).await.unwrap();
+            assert!(
+                said.starts_with("HTTP/1.1 200") && said.contains("given"),
+                "{host} at {}: {said}",
+                node.name
+            );
+        }
+    }
+    for (before, node) in mesh.nodes.iter().enumerate() {
+        let (code, _) = curl(node, "once.mesh", "/", &["-T", "-", "-o", "/dev/null"], 17 << 20).await;
+        assert_ne!(code, Some(0), "the answer has begun, and breaks off");
+        until("the limit in the log", secs(20), async || {
+            let log = mesh.nodes[1].run(&["logs", "once"]).await.ok();
+            (log.matches("a body has at most 16777216 bytes").count() > before).then_some(())
+        })
+        .await;
     }
 }

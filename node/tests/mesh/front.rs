@@ -1,10 +1,10 @@
 //! The ingress as clients and proxies know it: versions of HTTP, TLS, hosts, and what a guest
 //! learns of who asks.
 
-use crate::support::{Mesh, Node, manifest, secs, turn, until};
+use crate::support::{Mesh, Node, ROUTES, component, secs, turn, until, web};
 use bytes::Bytes;
 use http::{Request, Response, StatusCode};
-use http_body_util::{BodyExt, Empty};
+use http_body_util::{BodyExt, Empty, Full};
 use hyper::body::Incoming;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use orbweave_node::api::types::Status;
@@ -71,24 +71,24 @@ fn request(uri: &str, headers: &[(&str, &str)]) -> Request<Empty<Bytes>> {
     request.body(Empty::new()).unwrap()
 }
 
-async fn http1<S>(stream: S, headers: &[(&str, &str)]) -> (StatusCode, String)
+async fn http1<S>(stream: S, host: &str, headers: &[(&str, &str)]) -> (StatusCode, String)
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.unwrap();
     tokio::spawn(connection);
-    let headers = [&[("host", "show.mesh")], headers].concat();
-    whole(sender.send_request(request("/x?y=1", &headers)).await.unwrap()).await
+    let headers = [&[("host", host)], headers].concat();
+    whole(sender.send_request(request("/hello/x?y=1", &headers)).await.unwrap()).await
 }
 
-async fn http2<S>(stream: S, scheme: &str, headers: &[(&str, &str)]) -> (StatusCode, String)
+async fn http2<S>(stream: S, origin: &str, headers: &[(&str, &str)]) -> (StatusCode, String)
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let shaken = hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await;
     let (mut sender, connection) = shaken.unwrap();
     tokio::spawn(connection);
-    let uri = format!("{scheme}://show.mesh/x?y=1");
+    let uri = format!("{origin}/hello/x?y=1");
     whole(sender.send_request(request(&uri, headers)).await.unwrap()).await
 }
 
@@ -101,16 +101,14 @@ async fn raw(node: &Node, head: &str) -> String {
     said
 }
 
-/// A mesh whose first node runs the guest that shows its request, and whose second does not.
+/// A mesh with the guest that shows its request, on routes written as another platform writes them.
 async fn showing(flags: &[&str]) -> Mesh {
-    let worker: Vec<&str> = [flags, &["--label=role=worker"]].concat();
-    let mesh = Mesh::start(&[("n1", &worker), ("n2", flags)]).await;
-    let spec = "placement: { requires: [role=worker] }\nroute: { host: show.mesh, path: /... }\n";
-    mesh.nodes[0].deploy(&manifest("show", "show-request", spec)).await;
-    for node in &mesh.nodes {
-        node.answers("show.mesh", secs(20)).await;
-    }
-    mesh
+    Mesh::with_both_routes(&component("show-request"), flags, "", "path: /hello/...").await
+}
+
+/// Each node with each route.
+fn ways(mesh: &Mesh) -> impl Iterator<Item = (&Node, &'static str)> {
+    mesh.nodes.iter().flat_map(|node| ROUTES.map(|host| (node, host)))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -123,12 +121,13 @@ async fn a_guest_learns_who_asks_and_how_on_whichever_node_it_runs() {
     let mesh = showing(&[&flags[0], &flags[1], "--trusted-proxy=127.0.0.2"]).await;
     let claims =
         [("x-forwarded-for", "192.0.2.1"), ("x-forwarded-proto", "https"), ("forwarded", "for=192.0.2.1")];
-    for node in &mesh.nodes {
+    for (node, host) in ways(&mesh) {
+        let (http, https) = (format!("http://{host}"), format!("https://{host}"));
         let shown = |(status, text): (StatusCode, String), scheme: &str, lines: &[&str]| {
             assert_eq!(status, 200, "{}: {text}", node.name);
             assert_eq!(
                 text.lines().next(),
-                Some(&*format!("GET {scheme}://show.mesh/x?y=1")),
+                Some(&*format!("GET {scheme}://{host}/hello/x?y=1")),
                 "{}",
                 node.name
             );
@@ -136,21 +135,27 @@ async fn a_guest_learns_who_asks_and_how_on_whichever_node_it_runs() {
                 assert!(text.lines().any(|l| l == *line), "{}: no {line:?} in:\n{text}", node.name);
             }
         };
-        let of_client = "forwarded: for=127.0.0.1;host=show.mesh;proto=http";
-        let answer = http1(connect(CLIENT, node.ingress()).await, &claims).await;
+        let of_client = &*format!("forwarded: for=127.0.0.1;host={host};proto=http");
+        let answer = http1(connect(CLIENT, node.ingress()).await, host, &claims).await;
         shown(answer, "http", &["x-forwarded-for: 127.0.0.1", of_client, "via: 1.1 orbweave"]);
-        let answer = http2(connect(CLIENT, node.ingress()).await, "http", &claims).await;
+        let answer = http2(connect(CLIENT, node.ingress()).await, &http, &claims).await;
         shown(answer, "http", &["x-forwarded-for: 127.0.0.1", of_client, "via: 2.0 orbweave"]);
-        let answer = http1(connect(PROXY, node.ingress()).await, &claims).await;
-        let of_proxy = "forwarded: for=192.0.2.1;proto=https, for=127.0.0.2;host=show.mesh;proto=http";
+        let answer = http1(connect(PROXY, node.ingress()).await, host, &claims).await;
+        let of_proxy =
+            &*format!("forwarded: for=192.0.2.1;proto=https, for=127.0.0.2;host={host};proto=http");
         shown(
             answer,
             "https",
             &["x-forwarded-for: 192.0.2.1, 127.0.0.2", of_proxy, "x-forwarded-proto: https"],
         );
-        let encrypted = ["x-forwarded-proto: https", "x-forwarded-host: show.mesh"];
-        shown(http1(connect_tls(node, "http/1.1").await, &[]).await, "https", &encrypted);
-        shown(http2(connect_tls(node, "h2").await, "https", &[]).await, "https", &encrypted);
+        let of_host = format!("x-forwarded-host: {host}");
+        let encrypted = ["x-forwarded-proto: https", &of_host];
+        shown(http1(connect_tls(node, "http/1.1").await, host, &[]).await, "https", &encrypted);
+        shown(http2(connect_tls(node, "h2").await, &https, &[]).await, "https", &encrypted);
+
+        let posted = web(node.ingress(), host, "/hello/x?y=1", "abc").await.unwrap().text();
+        assert!(posted.lines().any(|line| line == "content-length: 3"), "{host} at {}: {posted}", node.name);
+        assert_eq!(web(node.ingress(), host, "/hellox", "").await.unwrap().status, 404);
 
         let status: Status = node.get("/v1/status").await;
         assert_eq!(status.ports.https.map(|at| at.port()), Some(node.port + 3));
@@ -165,28 +170,58 @@ async fn a_guest_learns_who_asks_and_how_on_whichever_node_it_runs() {
 async fn requests_that_two_could_read_in_two_ways_or_that_want_more_than_http_are_refused() {
     let _turn = turn().await;
     let mesh = showing(&[]).await;
-    for node in &mesh.nodes {
+    for (node, host) in ways(&mesh) {
         for (head, status, words) in [
-            ("GET / HTTP/1.1\r\n", 400, "has a Host header, and this one has none"),
-            ("GET / HTTP/1.1\r\nHost: show.mesh\r\nHost: show.mesh\r\n", 400, "2 Host headers"),
-            ("GET / HTTP/1.1\r\nHost: show mesh\r\n", 400, "which is no host"),
-            ("GET http://show.mesh/z HTTP/1.1\r\nHost: nobody.mesh\r\n", 200, "GET http://show.mesh/z\n"),
-            ("GET / HTTP/1.0\r\n", 404, "no service here answers"),
+            ("GET /hello/ HTTP/1.1\r\n", 400, "has a Host header, and this one has none"),
+            ("GET /hello/ HTTP/1.1\r\nHost: HOST\r\nHost: HOST\r\n", 400, "2 Host headers"),
+            ("GET /hello/ HTTP/1.1\r\nHost: show mesh\r\n", 400, "which is no host"),
+            ("GET http://HOST/hello/z HTTP/1.1\r\nHost: nobody.mesh\r\n", 200, "GET http://HOST/hello/z\n"),
+            ("GET /hello/ HTTP/1.0\r\n", 404, "no service here answers"),
             (
-                "GET / HTTP/1.1\r\nHost: show.mesh\r\nConnection: Upgrade, close\r\nUpgrade: websocket\r\n",
+                "GET /hello/ HTTP/1.1\r\nHost: HOST\r\nConnection: Upgrade, close\r\nUpgrade: websocket\r\n",
                 501,
                 "websocket is not served",
             ),
             (
-                "GET / HTTP/1.1\r\nHost: show.mesh\r\nConnection: Upgrade, close\r\nUpgrade: h2c\r\n",
+                "GET /hello/ HTTP/1.1\r\nHost: HOST\r\nConnection: Upgrade, close\r\nUpgrade: h2c\r\n",
                 200,
-                "GET http://show.mesh/\n",
+                "GET http://HOST/hello/\n",
             ),
         ] {
+            let (head, words) = (head.replace("HOST", host), words.replace("HOST", host));
             let close = if head.contains("Connection:") { "" } else { "Connection: close\r\n" };
             let said = raw(node, &format!("{head}{close}\r\n")).await;
             assert!(said.split(' ').nth(1) == Some(&status.to_string()), "{head}: {said}");
-            assert!(said.contains(words), "{head}: {said}");
+            assert!(said.contains(&words), "{head}: {said}");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn heads_uploads_and_events_are_whole_over_http_2() {
+    let _turn = turn().await;
+    let mesh = Mesh::with_both_routes(&component("answer-as-asked"), &[], "", "").await;
+    for (node, host) in ways(&mesh) {
+        let stream = TokioIo::new(connect(CLIENT, node.ingress()).await);
+        let (mut sender, connection) =
+            hyper::client::conn::http2::handshake(TokioExecutor::new(), stream).await.unwrap();
+        tokio::spawn(connection);
+        for (method, query, upload, status, length, bytes) in [
+            ("HEAD", "bytes=70000", 0, 200, Some("70000"), 0),
+            ("GET", "bytes=70000&status=204", 0, 204, None, 0),
+            ("GET", "bytes=300000&then=trap", 0, 200, Some("300000"), 300_000),
+            ("GET", "events=3&every=10", 0, 200, None, 27),
+            ("POST", "bytes=9&read", 3_000_000, 200, Some("9"), 9),
+            ("POST", "bytes=9", 3_000_000, 200, Some("9"), 9),
+        ] {
+            let way = format!("{method} {host}/?{query} at {}", node.name);
+            let request = Request::builder().method(method).uri(format!("http://{host}/?{query}"));
+            let request = request.body(Full::new(Bytes::from(vec![7; upload]))).unwrap();
+            let answer = sender.send_request(request).await.unwrap_or_else(|e| panic!("{way}: {e}"));
+            let said = answer.headers().get("content-length").map(|length| length.to_str().unwrap());
+            assert_eq!(said, length, "{way}");
+            let (got, body) = whole(answer).await;
+            assert_eq!((got.as_u16(), body.len()), (status, bytes), "{way}");
         }
     }
 }
@@ -220,7 +255,7 @@ async fn a_certificate_is_renewed_without_a_restart_and_a_broken_one_is_not_take
         (names(&connect_tls(node, "http/1.1").await) != first).then_some(())
     })
     .await;
-    let (status, _) = http1(open, &[]).await;
+    let (status, _) = http1(open, "nobody.mesh", &[]).await;
     assert_eq!(status, 404, "what was open stays so");
 
     let log = || std::fs::read_to_string(node.dir.log()).unwrap();

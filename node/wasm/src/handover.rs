@@ -11,7 +11,7 @@ use http::StatusCode;
 use http_body::{Body, Frame};
 use http_body_util::BodyExt;
 use std::future::{Future, poll_fn};
-use std::pin::{Pin, pin};
+use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Instant;
@@ -79,8 +79,7 @@ impl Handover {
     }
 
     /// Drives a guest, and reads what it writes too early.
-    pub(crate) async fn during<T>(&self, guest: impl Future<Output = Result<T>>) -> Result<T> {
-        let mut guest = pin!(guest);
+    pub(crate) async fn during<T>(&self, mut guest: Pin<&mut impl Future<Output = Result<T>>>) -> Result<T> {
         poll_fn(|cx| match guest.as_mut().poll(cx) {
             // Reading makes room, which wakes the guest.
             Poll::Pending => match self.read(cx) {

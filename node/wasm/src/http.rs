@@ -13,6 +13,7 @@ use crate::ending::{Ending, Instance};
 use crate::entry::Handler;
 use crate::error::CallError;
 use crate::handover::{Handover, ends_with_head};
+use crate::log::Logs;
 use crate::run::{self, Guest};
 use crate::service::{Service, Shared};
 use crate::state;
@@ -22,12 +23,13 @@ use http_body::{Frame, SizeHint};
 use http_body_util::{BodyExt, Limited};
 use orbweave_model::limit::BODY_BYTES_MAX;
 use std::error::Error as StdError;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
+use tokio::task::coop::has_budget_remaining;
 use tokio::time::{sleep_until, timeout, timeout_at};
 use wasmtime_wasi_http::WasiHttpView;
 use wasmtime_wasi_http::p2::bindings::http::types::{ErrorCode, Scheme};
@@ -83,7 +85,7 @@ impl Service {
                 "{name} does not export wasi:http/incoming-handler"
             )));
         };
-        let request = accept(request)?;
+        let request = accept(request, &shared.logs)?;
         let method = request.method().clone();
         let turn = Outstanding::new(shared)?.turn(begins).await?;
         let (respond, mut head) = oneshot::channel();
@@ -150,26 +152,29 @@ async fn guest(shared: Arc<Shared>, proxy: Handler, turn: Turn, exchange: Exchan
         // Nobody waits for it when its caller has gone.
         let _ = respond.send(head);
     };
-    let serving = handover.during(async {
-        let proxy = match proxy {
-            Handler::P2(proxy) => proxy,
-            Handler::P3(service) => return p3::serve(store, &service, request, respond).await,
-        };
-        let https = request.uri().scheme() == Some(&http::uri::Scheme::HTTPS);
-        let scheme = if https { Scheme::Https } else { Scheme::Http };
-        let request = store.data_mut().http().new_incoming_request(scheme, request)?;
-        let out = store.data_mut().http().new_response_outparam_from_callback(respond)?;
-        let instance = proxy.instantiate_async(&mut *store).await?;
-        instance.wasi_http_incoming_handler().call_handle(store, request, out).await
-    });
-    let served = serving.await;
+    let served = handover
+        .during(pin!(async {
+            let proxy = match proxy {
+                Handler::P2(proxy) => proxy,
+                // Boxed: a guest of 0.2 would copy the room that it takes.
+                Handler::P3(service) => return Box::pin(p3::serve(store, &service, request, respond)).await,
+            };
+            let https = request.uri().scheme() == Some(&http::uri::Scheme::HTTPS);
+            let scheme = if https { Scheme::Https } else { Scheme::Http };
+            let request = store.data_mut().http().new_incoming_request(scheme, request)?;
+            let out = store.data_mut().http().new_response_outparam_from_callback(respond)?;
+            let instance = proxy.instantiate_async(&mut *store).await?;
+            instance.wasi_http_incoming_handler().call_handle(store, request, out).await
+        }))
+        .await;
     instance.ended(served, handover.due().is_none());
 }
 
 type Incoming = http_body_util::combinators::UnsyncBoxBody<Bytes, wasmtime_wasi_http::Error>;
 
-/// Bounds the request, and refuses what the guest's host could not represent.
-fn accept<B>(request: Request<B>) -> Result<Request<Incoming>, CallError>
+/// Bounds the request, and refuses what the guest's host could not represent. The log is told of a body that breaks off:
+/// the guest would otherwise seem to fail for no reason.
+fn accept<B>(request: Request<B>, logs: &Arc<Logs>) -> Result<Request<Incoming>, CallError>
 where
     B: http_body::Body<Data = Bytes> + Send + 'static,
     B::Error: Into<Box<dyn StdError + Send + Sync>>,
@@ -182,14 +187,21 @@ where
             "the request names no host, in its URI or its host header".into(),
         ));
     }
-    let body = Limited::new(body, BODY_BYTES_MAX).map_err(|error| {
+    let logs = Arc::clone(logs);
+    let body = Limited::new(body, BODY_BYTES_MAX).map_err(move |error| {
         if error.is::<http_body_util::LengthLimitError>() {
+            logs.host(format!("a request broke off: a body has at most {BODY_BYTES_MAX} bytes"));
             wasmtime_wasi_http::Error::HttpRequestBodySize(Some(BODY_BYTES_MAX as u64))
         } else {
+            logs.host(format!("a request broke off: {error}"));
             wasmtime_wasi_http::Error::InternalError(Some(error.to_string()))
         }
     });
     Ok(Request::from_parts(parts, body.boxed_unsync()))
+}
+
+fn content_length(headers: &http::HeaderMap) -> Option<u64> {
+    headers.get(http::header::CONTENT_LENGTH)?.to_str().ok()?.parse().ok()
 }
 
 /// A guest that goes on behind its response. Dropping this stops it.
@@ -242,8 +254,7 @@ impl Body {
         guest: Option<GuestTask>,
         ending: Arc<Ending>,
     ) -> Response<Self> {
-        let length = response.headers().get(http::header::CONTENT_LENGTH);
-        let left = length.and_then(|length| length.to_str().ok()?.parse().ok());
+        let left = content_length(response.headers());
         let head_only = ends_with_head(*method == Method::HEAD, response.status());
         response.map(|inner| {
             let mut body = Self { inner: Some(inner), guest, ending, left };
@@ -321,6 +332,8 @@ impl http_body::Body for Body {
                         // It may have finished the body in between.
                         continue;
                     }
+                    // The reader's task must yield, which says nothing of the body: it is woken again.
+                    None if !has_budget_remaining() => return Poll::Pending,
                     // A guest that ended badly leaves its end of the body open.
                     None => {
                         self.inner = None;

@@ -5,11 +5,11 @@ use crate::links::patience;
 use crate::log::Logs;
 use crate::state::State;
 use futures::future::BoxFuture;
-use http::{Request, Response};
+use http::{HeaderName, Request, Response};
 use std::future::{Future, ready};
 use std::sync::Arc;
 use std::time::Duration;
-use wasmtime_wasi_http::{RequestOptions, WasiHttpHooks};
+use wasmtime_wasi_http::{DEFAULT_FORBIDDEN_HEADERS, RequestOptions, WasiHttpHooks};
 
 pub use wasmtime_wasi_http::{Error as HttpError, WasiBody as HttpBody};
 
@@ -87,12 +87,19 @@ impl State {
     }
 }
 
+static FORBIDDEN_HEADERS: [HeaderName; 9] = DEFAULT_FORBIDDEN_HEADERS;
+
 type Sent = wasmtime_wasi_http::Result<(
     Response<HttpBody>,
     Box<dyn Future<Output = wasmtime_wasi_http::Result<()>> + Send>,
 )>;
 
 impl WasiHttpHooks for Outbound {
+    /// As by default, without its allocation for each header.
+    fn is_forbidden_header(&mut self, name: &HeaderName) -> bool {
+        FORBIDDEN_HEADERS.contains(name)
+    }
+
     fn send_request(
         &mut self,
         request: Request<HttpBody>,

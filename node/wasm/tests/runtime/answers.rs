@@ -9,6 +9,7 @@ use http_body_util::{BodyExt, Empty};
 use orbweave_wasm::{Body, BodyError, CallError, InstanceLimits, LogLine, LogStream, Service};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
+use tokio::task::coop;
 
 /// Guests that end by a signal of their own, or do not end at all.
 const ENDINGS: [&str; 5] = ["", "&then=exit0", "&then=exit1", "&then=trap", "&then=spin"];
@@ -155,4 +156,21 @@ async fn a_response_that_does_not_begin_in_time_is_not_waited_for() {
     while service.outstanding() > 0 {
         tokio::task::yield_now().await;
     }
+}
+
+/// tokio makes a task that has done much yield, by channels that say "not yet" although they have something.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_response_is_whole_for_a_reader_that_has_used_up_its_turn() {
+    let (service, _) = service(LIMITS).await;
+    let reader = async move {
+        // Only a guest that ends within its first slice is gone before anybody reads.
+        for _ in 0..200 {
+            let response = service.http(request(Method::GET, "bytes=9"), 5 * SECOND).await.unwrap();
+            while coop::has_budget_remaining() {
+                coop::consume_budget().await;
+            }
+            assert_eq!(read(response).await.unwrap().len(), 9);
+        }
+    };
+    tokio::spawn(reader).await.unwrap();
 }

@@ -109,6 +109,27 @@ async fn a_guest_that_fails_before_it_answers_is_an_error_that_says_how() {
     assert_eq!(read(service.http(get("/"), SECOND).await.unwrap()).await.unwrap(), "Ahoy from test.mesh/");
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_response_stands_if_it_is_whole_though_its_guest_is_gone_before_it_is_read() {
+    let bench = bench();
+    let service = service(&bench).await;
+    for then in ["exit0", "exit1", "trap"] {
+        for length in ["", "&chunked"] {
+            for body in ["whole", "half"] {
+                let path = format!("/as-asked?bytes=8&body={body}&then={then}{length}");
+                let response = service.http(get(&path), 9 * SECOND).await.unwrap();
+                quiet(&service).await;
+                let read = read(response).await;
+                assert_eq!(
+                    read.as_ref().ok().map(Bytes::len),
+                    (body == "whole").then_some(8),
+                    "{path}: {read:?}"
+                );
+            }
+        }
+    }
+}
+
 /// An HTTP server adds headers of its own to a response, and fails where the map of names is full.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_guest_cannot_set_so_many_headers_that_none_can_be_added() {

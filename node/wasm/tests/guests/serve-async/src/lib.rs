@@ -2,7 +2,7 @@
 //! components do whose libraries are of several ages. The path says what it does.
 
 use bindings::exports::wasi::http::handler::Guest;
-use bindings::wasi::cli0_2_12::environment;
+use bindings::wasi::cli0_2_12::{environment, exit};
 use bindings::wasi::cli0_3_0::stdout;
 use bindings::wasi::http::client;
 use bindings::wasi::http::types::{ErrorCode, Fields, Request, Response, Scheme, Trailers};
@@ -15,6 +15,7 @@ mod bindings {
             package test:serve-async;
             world serve-async {
                 import wasi:cli/environment@0.2.12;
+                import wasi:cli/exit@0.2.12;
                 include wasi:http/service@0.3.0;
             }
         ",
@@ -76,13 +77,10 @@ impl Guest for ServeAsync {
                 Ok(text(headers, format!("{set}")))
             }
             "/print" => {
-                let (mut writer, reader) = wit_stream::new();
-                let written = stdout::write_via_stream(reader);
-                writer.write_all(b"one\ntwo".to_vec()).await;
-                drop(writer);
-                let _ = written.await;
+                print("one\ntwo").await;
                 Ok(text(Fields::new(), "printed".to_owned()))
             }
+            path if path.starts_with("/as-asked") => Ok(as_asked(path).await),
             path if path.starts_with("/fetch/") => fetch(path).await,
             "/refuse" => Err(ErrorCode::HttpRequestDenied),
             "/trap" => core::arch::wasm32::unreachable(),
@@ -97,6 +95,50 @@ impl Guest for ServeAsync {
             }
         }
     }
+}
+
+async fn print(text: &str) {
+    let (mut writer, reader) = wit_stream::new();
+    let written = stdout::write_via_stream(reader);
+    writer.write_all(text.into()).await;
+    drop(writer);
+    let _ = written.await;
+}
+
+/// Prints the path, and answers as the query says, in the words of the guest `answer-as-asked`: `status=304`,
+/// `bytes=70000`, `chunked`, `body=half`, and `then=exit0`, `exit1` or `trap`.
+async fn as_asked(path: &str) -> Response {
+    print(&format!("{path}\n")).await;
+    let query = path.split_once('?').map_or("", |(_, query)| query);
+    let asked = |name: &str| {
+        let mut pairs = query.split('&').map(|pair| pair.split_once('=').unwrap_or((pair, "")));
+        pairs.find(|(key, _)| *key == name).map(|(_, value)| value.to_owned())
+    };
+    let bytes: usize = asked("bytes").and_then(|bytes| bytes.parse().ok()).unwrap_or(0);
+    let headers = Fields::new();
+    if asked("chunked").is_none() {
+        let _ = headers.append("content-length", bytes.to_string().as_bytes());
+    }
+    let (is_whole, then) = (asked("body").as_deref() != Some("half"), asked("then"));
+    let (mut writer, body) = wit_stream::new();
+    let (trailers_writer, trailers) = wit_future::new(no_trailers);
+    wit_bindgen::spawn_local(async move {
+        // Before the body, as SDKs do: then only the stream says whether the body is whole.
+        let _ = trailers_writer.write(Ok(None)).await;
+        writer.write_all(vec![b'x'; if is_whole { bytes } else { bytes / 2 }]).await;
+        if is_whole {
+            drop(writer);
+        }
+        match then.as_deref() {
+            Some("exit0") => exit::exit(Ok(())),
+            Some("exit1") => exit::exit(Err(())),
+            Some("trap") => core::arch::wasm32::unreachable(),
+            _ => {}
+        }
+    });
+    let response = Response::new(headers, Some(body), trailers).0;
+    let _ = response.set_status_code(asked("status").and_then(|status| status.parse().ok()).unwrap_or(200));
+    response
 }
 
 /// Passes on what a URL answers, as `/fetch/http://127.0.0.1:8080/a`.
