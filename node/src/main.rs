@@ -1,5 +1,7 @@
 //! `orbweave`: the node and the command line, in one binary.
 
+mod allocator;
+
 use std::process::ExitCode;
 
 const _: () = assert!(

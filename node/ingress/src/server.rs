@@ -16,7 +16,7 @@ use super::upload;
 use super::way::{Target, Way};
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE, EXPECT, HOST, RETRY_AFTER, VIA};
 use http::uri::Scheme;
-use http::{HeaderValue, Request, Response, StatusCode, Version};
+use http::{HeaderName, HeaderValue, Request, Response, StatusCode, Version};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use orbweave_model::limit;
@@ -196,10 +196,12 @@ fn passed_on<M: Mesh>(mesh: &M, answer: Answer) -> Response<IngressBody> {
         Target::Replica(replica) => format!("{}/{}", node.short(), replica.slot),
         Target::Beyond { .. } => format!("{}/beyond", node.short()),
     };
-    if let Ok(value) = HeaderValue::from_str(&replica) {
-        response.headers_mut().insert(REPLICA_HEADER, value);
+    if let Ok(value) = HeaderValue::try_from(replica) {
+        response.headers_mut().insert(const { HeaderName::from_static(REPLICA_HEADER) }, value);
     }
-    response.headers_mut().insert(ATTEMPTS_HEADER, HeaderValue::from(answer.attempt));
+    response
+        .headers_mut()
+        .insert(const { HeaderName::from_static(ATTEMPTS_HEADER) }, HeaderValue::from(answer.attempt));
     response.headers_mut().append(VIA, via(Version::HTTP_11));
     response
 }

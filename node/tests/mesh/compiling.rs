@@ -1,6 +1,6 @@
 //! Several nodes on one machine compile a component once.
 
-use crate::support::{Keys, Mesh, Node, compile_bomb, secs, turn, until};
+use crate::support::{Keys, Mesh, Node, compile_bomb, manifest, secs, turn, until};
 use orbweave_core::workload::WorkloadSpec;
 use orbweave_node::api::event::EventKind;
 use std::fs;
@@ -67,4 +67,13 @@ async fn a_node_that_is_killed_while_it_compiles_leaves_the_turn_to_the_next() {
     assert!(!compiles(&mesh.nodes[1 - first]), "both compile");
     mesh.nodes[first].kill();
     until("the other compiles", secs(10), async || compiles(&mesh.nodes[1 - first]).then_some(())).await;
+}
+
+/// An allocator that reserves much at once would use the bound up before anything is compiled.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_small_component_compiles_within_a_small_bound_of_memory() {
+    let _turn = turn().await;
+    let mesh = Mesh::start(&[("n1", &["--compile-memory=256Mi"])]).await;
+    mesh.nodes[0].deploy(&manifest("hello", "hello-http", "route: { host: hello.mesh }\n")).await;
+    mesh.nodes[0].answers("hello.mesh", secs(20)).await;
 }
