@@ -13,6 +13,7 @@ mod links;
 mod messages;
 mod objects;
 mod placer;
+mod reachability;
 mod records;
 mod refresh;
 mod registers;
@@ -84,6 +85,7 @@ pub struct Node {
     pub(crate) links: Links,
     pub(crate) zones: Zones,
     pub(crate) next_refresh: Mono,
+    address_changes: reachability::AddressChanges,
 
     pub(crate) leaving: bool,
     pub(crate) catalogue: Catalogue,
@@ -278,6 +280,7 @@ impl Node {
         for id in self.sync.close_stale(&mut self.ctx) {
             self.exchanged(id, false);
         }
+        self.publish_addresses();
         self.tick_records();
         self.tick_renewals();
         self.with_links(Links::dial);

@@ -249,7 +249,9 @@ impl Node {
     pub fn down(&self) -> BTreeSet<NodeId> {
         let down = |node: &NodeId| match self.intermittent_counts(*node) {
             Some(counts) => !counts,
-            None => self.membership.state(*node) == MemberState::Down,
+            None => {
+                self.membership.state(*node) == MemberState::Down || self.membership.is_unreachable(*node)
+            }
         };
         self.nodes.keys().copied().filter(|n| *n != self.ctx.me && down(n)).collect()
     }
@@ -418,7 +420,7 @@ impl Node {
             let mut replicas = Vec::new();
             for (&holder, claim) in self.catalogue.claims().get(name).into_iter().flatten() {
                 let dark = self.links.is_scheduled(holder) && !self.links.is_linked(holder);
-                if !self.counts(holder) || dark {
+                if !self.counts(holder) || dark || self.membership.is_heard_indirectly(holder) {
                     continue;
                 }
                 let rtt = if holder == self.ctx.me { Some(Duration::ZERO) } else { self.links.rtt(holder) };

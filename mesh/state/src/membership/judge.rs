@@ -146,7 +146,9 @@ impl Membership {
     /// say counts as much as what we see, or half a mesh could be declared down on their
     /// word before we missed anybody.
     fn is_lost(&self, node: NodeId, peer: &Peer) -> bool {
-        peer.is_alive() && (peer.missing_since.is_some() || self.accusers(node, peer).len() >= VERDICTS)
+        peer.is_alive()
+            && (peer.missing_since.is_some() || self.accusers(node, peer).len() >= VERDICTS)
+            && !self.is_heard_indirectly(node)
     }
 
     /// Begins to doubt ourselves, or stops.
@@ -157,7 +159,9 @@ impl Membership {
                 && peer.down_at.is_some_and(|at| at > floor && now.since(at) <= window)
         };
         let others = self.peers.values().filter(|peer| peer.is_alive() || just_lost(peer)).count();
-        let is_lost = |(node, peer): &(&NodeId, &Peer)| self.is_lost(**node, peer) || just_lost(peer);
+        let is_lost = |(node, peer): &(&NodeId, &Peer)| {
+            self.is_lost(**node, peer) || (just_lost(peer) && !self.is_heard_indirectly(**node))
+        };
         let lost = self.peers.iter().filter(is_lost).count();
         let doubtful =
             others + 1 >= DOUBT_MEMBERS_MIN && lost * 2 > others && !plant::on(Plant::SelfDoubtOff);
@@ -218,7 +222,7 @@ impl Membership {
     /// Decides whether a member is down. Two of its watchers that lie together can declare it down
     /// while it lives: it renews its generation, and is back a moment later.
     fn judge(&mut self, node: NodeId) {
-        if self.holding() {
+        if self.holding() || self.is_heard_indirectly(node) {
             return;
         }
         let now = self.now;

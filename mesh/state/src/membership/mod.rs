@@ -36,6 +36,7 @@
 
 mod heartbeat;
 mod identity;
+mod indirect;
 mod judge;
 mod peer;
 mod probe;
@@ -186,6 +187,8 @@ pub struct Membership {
     peers: BTreeMap<NodeId, Peer>,
     /// Those that are down.
     down: BTreeSet<NodeId>,
+    /// Peers that are only [heard indirectly](indirect), and when each proof expires.
+    indirect: BTreeMap<NodeId, Mono>,
     ring: Ring,
     /// Those that we watch.
     targets: BTreeSet<NodeId>,
@@ -229,6 +232,7 @@ impl Membership {
             swim: Swim::new(Identity { node: me, generation }, &timing, child(b"swim")),
             peers: BTreeMap::new(),
             down: BTreeSet::new(),
+            indirect: BTreeMap::new(),
             ring,
             targets: BTreeSet::new(),
             watchers: Vec::new(),
@@ -256,12 +260,17 @@ impl Membership {
 
     /// Whether this node counts as alive here; suspects do.
     pub fn is_alive(&self, node: NodeId) -> bool {
-        if node == self.me { !self.left } else { self.peers.get(&node).is_some_and(Peer::is_alive) }
+        if node == self.me {
+            return !self.left;
+        }
+        self.peers.get(&node).is_some_and(Peer::is_alive) || self.is_heard_indirectly(node)
     }
 
     /// Everybody that counts as alive, this node too, in the order of their ids.
     pub fn alive(&self) -> impl Iterator<Item = NodeId> {
-        let live = |(node, peer): (&NodeId, &Peer)| peer.is_alive().then_some(*node);
+        let live = |(node, peer): (&NodeId, &Peer)| {
+            (peer.is_alive() || self.is_heard_indirectly(*node)).then_some(*node)
+        };
         let me = (!self.left).then_some(self.me);
         self.peers
             .range(..self.me)
@@ -277,6 +286,7 @@ impl Membership {
         }
         match self.peers.get(&node) {
             None => MemberState::Unknown,
+            Some(_) if self.is_heard_indirectly(node) => MemberState::Suspect,
             Some(peer) => match peer.status {
                 Status::Candidate => MemberState::Unknown,
                 Status::Alive if peer.is_suspect() => MemberState::Suspect,
@@ -395,6 +405,7 @@ impl Membership {
     pub fn forget(&mut self, node: NodeId) {
         if let Some(peer) = self.peers.remove(&node) {
             self.down.remove(&node);
+            self.indirect.remove(&node);
             self.wakes.retain(|(_, other)| *other != node);
             self.ring.remove(node);
             self.swim.remove(Identity { node, generation: peer.generation });
@@ -433,7 +444,7 @@ impl Membership {
         let swim = self.swim_timers.first_key_value().map(|((at, _), _)| *at);
         let down = (!self.down.is_empty()).then_some(self.next_down_probe);
         let parts = [wake, swim, down, self.next_heartbeat(), self.doubt.ends(&self.timing)];
-        parts.into_iter().flatten().min()
+        parts.into_iter().flatten().chain(self.next_proof_expiry()).min()
     }
 
     fn set_now(&mut self, now: Mono) {
@@ -468,6 +479,7 @@ impl Membership {
         let Some(oldest) = oldest.map(|(node, _)| *node) else { return false };
         if let Some(peer) = self.peers.remove(&oldest) {
             self.down.remove(&oldest);
+            self.indirect.remove(&oldest);
             self.wakes.retain(|(_, other)| *other != oldest);
             self.swim.remove(Identity { node: oldest, generation: peer.generation });
         }

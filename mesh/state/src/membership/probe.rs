@@ -28,6 +28,7 @@ impl Membership {
         if self.next_timeout().is_some_and(|due| now.since(due) > LATE) {
             self.ill_health = (self.ill_health + 1).min(ILL_HEALTH_MAX);
         }
+        self.expire_proofs();
         while let Some(&(at, node)) = self.wakes.first()
             && at <= self.now
         {
@@ -67,6 +68,7 @@ impl Membership {
         self.next_down_probe = now + self.timing.down_probe_period;
         // As all that is overdue: what comes in before the timers fire is no second gap.
         self.watchers.iter_mut().for_each(|(_, due)| *due = now.max(*due));
+        self.indirect.values_mut().for_each(|until| *until = *until + gap);
         self.swim_timers = std::mem::take(&mut self.swim_timers)
             .into_iter()
             .map(|((at, n), timer)| ((at + gap, n), timer))
@@ -309,7 +311,7 @@ impl Membership {
             if peer.suspected.is_none() || peer.generation != member_id.generation {
                 return; // heard since, or back in another life
             }
-            if peer.missing_since.is_none() || self.holding() {
+            if peer.missing_since.is_none() || self.holding() || self.is_heard_indirectly(member_id.node) {
                 // Not before our own probes failed too, and never while we doubt ourselves.
                 self.begin_round(member_id.node);
                 self.set_swim_timer(self.timing.swim_timeout_min * 2, timer);

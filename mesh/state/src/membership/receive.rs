@@ -203,6 +203,7 @@ impl Membership {
         if peer.watched || back {
             peer.next_probe = Some(self.now);
         }
+        self.indirect.remove(&from);
         self.ring.insert(from);
         self.swim.note(Identity { node: from, generation }, 0, State::Alive);
         self.tell(Event::Up { node: from, generation, came });
@@ -217,8 +218,11 @@ impl Membership {
         let Some(peer) = self.peers.get_mut(&node) else { return };
         let (was_suspect, suspected, generation) = (peer.told_suspect, peer.suspected, peer.generation);
         let accused = peer.verdicts.spoke(self.me, now, self.timing.verdict_window);
+        // Only a response to a probe shows that the link works in both directions.
+        let was_indirect = measured && self.indirect.remove(&node).is_some();
+        let is_indirect = self.indirect.contains_key(&node);
         // Until a round trip is known, only an answer will do: timeouts come from it.
-        if measured || peer.rtt.is_some() {
+        if measured || (peer.rtt.is_some() && !is_indirect) {
             peer.next_probe = peer.watched.then_some(now + self.timing.watch(peer.rtt).patience);
             peer.clear_doubts();
         } else {
@@ -231,7 +235,9 @@ impl Membership {
         if let Some(incarnation) = suspected {
             self.refute(Identity { node, generation }, incarnation);
         }
-        if was_suspect {
+        if is_indirect {
+            self.begin_round(node);
+        } else if was_suspect || was_indirect {
             self.tell(Event::Up { node, generation, came: false });
         }
         if accused {
@@ -272,6 +278,7 @@ impl Membership {
         (peer.status, peer.next_probe, peer.down_at) = (Status::Left, None, Some(self.now));
         let generation = peer.generation;
         self.doubt.forget(node);
+        self.indirect.remove(&node);
         self.ring.remove(node);
         self.swim.note(Identity { node, generation }, 0, State::Down);
         self.touched.push(node);

@@ -1,6 +1,7 @@
 //! Membership, driven in virtual time by many nodes.
 
 mod attacks;
+mod indirect;
 mod sim;
 
 use orbweave_model::NodeId;

@@ -112,6 +112,21 @@ impl Sim {
         self.after(from);
     }
 
+    /// Gives every node a proof of each running node on the other side of the cut, every two seconds.
+    pub fn run_with_proofs(&mut self, span: Duration) {
+        for _ in 0..span.as_secs() / 2 {
+            for a in self.running() {
+                for b in self.running() {
+                    if self.side[a] != self.side[b] {
+                        self.members[a].heard_indirectly(self.now, id(b));
+                    }
+                }
+                self.after(a);
+            }
+            self.run(secs(2));
+        }
+    }
+
     pub fn kill(&mut self, n: usize) {
         self.run[n] = Run::Dead;
         self.after(n);

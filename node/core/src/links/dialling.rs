@@ -22,6 +22,8 @@ const DIAL_ALONE: Backoff = Backoff { first: Duration::from_secs(2), longest: DI
 const SEEKS: Duration = Duration::from_secs(5);
 /// Attempts after which a node counts as lost, if membership does not say so before.
 const SOUGHT: u32 = 6;
+/// Attempts after which a discovered peer that never linked is no longer dialled: about half a minute.
+const DISCOVERED_ATTEMPTS_MAX: u32 = 5;
 /// Links that went within this time went for the same reason.
 const TOGETHER: Duration = Duration::from_secs(30);
 /// The node with the higher id leaves the other this head start, so that most
@@ -40,11 +42,15 @@ pub(super) struct Peer {
     was_linked: bool,
     pub rtt: Option<Duration>,
     pub last_seen: Option<Mono>,
-    found: BTreeSet<SocketAddr>,
+    /// Addresses from configuration and discovery, the most recently reported last.
+    found: Vec<SocketAddr>,
+    /// Only discovery reported it, so it may belong to another mesh.
+    is_only_discovered: bool,
     /// The addresses in its last record, also after that expired.
     published: Arc<[SocketAddr]>,
     attempts: u32,
     next_dial: Option<Mono>,
+    dialled_at: Option<Mono>,
     /// When its link went, until it is back.
     gone_at: Option<Mono>,
     /// When it came up last as a member, and how often, one soon after the other.
@@ -62,6 +68,23 @@ impl Peer {
         !self.found.is_empty() || !self.published.is_empty()
     }
 
+    /// Adds addresses, evicting those that were reported least recently. Returns whether any is new.
+    fn add_found(&mut self, addresses: Vec<SocketAddr>) -> bool {
+        let mut is_new = false;
+        for address in addresses.into_iter().take(limit::ADDRESSES_MAX) {
+            is_new |= !self.found.contains(&address) && !self.published.contains(&address);
+            self.found.retain(|known| *known != address);
+            self.found.push(address);
+        }
+        self.found.drain(..self.found.len().saturating_sub(limit::ADDRESSES_MAX));
+        is_new
+    }
+
+    fn addresses(&self) -> Vec<SocketAddr> {
+        let all: BTreeSet<SocketAddr> = self.found.iter().chain(&*self.published).copied().collect();
+        all.into_iter().collect()
+    }
+
     /// There is a sign that it is alive: it is dialled at this time if not before, and waits for no turn.
     fn dial_by(&mut self, at: Mono) {
         self.is_expected = true;
@@ -76,6 +99,7 @@ impl Links {
         let again = std::mem::replace(&mut entry.was_linked, true);
         let gone_at = entry.gone_at.take();
         entry.is_linked = true;
+        entry.is_only_discovered = false;
         entry.rtt = Some(rtt);
         entry.attempts = 0;
         entry.next_dial = None;
@@ -122,30 +146,66 @@ impl Links {
         peer.map(|peer| peer.last_seen = Some(now)).is_some()
     }
 
-    /// A node may be at these addresses.
+    /// A node may be at these addresses. It is dialled until it responds.
     pub fn on_found(&mut self, ctx: &mut Context, view: &View<'_>, peer: NodeId, addresses: Vec<SocketAddr>) {
-        let now = ctx.now.mono;
+        let Some(entry) = self.entry(view, peer) else { return };
+        entry.is_only_discovered = false;
+        self.add_addresses(ctx, view, peer, addresses);
+    }
+
+    /// Discovery found a node, possibly of another mesh, at these addresses.
+    pub fn on_discovered(
+        &mut self,
+        ctx: &mut Context,
+        view: &View<'_>,
+        peer: NodeId,
+        addresses: Vec<SocketAddr>,
+    ) {
+        let is_unknown = !self.peers.contains_key(&peer);
+        let Some(entry) = self.entry(view, peer) else { return };
+        entry.is_only_discovered |= is_unknown;
+        self.add_addresses(ctx, view, peer, addresses);
+    }
+
+    /// The entry of a peer, created if there is capacity. A peer with neither link nor record is evicted for it.
+    fn entry(&mut self, view: &View<'_>, peer: NodeId) -> Option<&mut Peer> {
         if !self.peers.contains_key(&peer) && self.peers.len() >= limit::MEMBERS_MAX {
-            // Hearsay makes room: a name that never linked and has no record goes first.
-            let hearsay = self.peers.iter().find(|(id, p)| !p.is_linked && !view.nodes.contains_key(id));
-            let Some((&gone, _)) = hearsay else { return };
+            let (&gone, _) =
+                self.peers.iter().find(|(id, p)| !p.is_linked && !view.nodes.contains_key(id))?;
             self.remove(gone);
         }
-        let entry = self.peers.entry(peer).or_default();
-        for address in addresses {
-            if entry.found.len() < limit::ADDRESSES_MAX {
-                entry.found.insert(address);
-            }
-        }
-        if entry.is_linked {
+        Some(self.peers.entry(peer).or_default())
+    }
+
+    /// A new address is dialled promptly, at most once a second. A known one does not change the schedule.
+    fn add_addresses(
+        &mut self,
+        ctx: &mut Context,
+        view: &View<'_>,
+        peer: NodeId,
+        addresses: Vec<SocketAddr>,
+    ) {
+        let now = ctx.now.mono;
+        let Some(entry) = self.peers.get_mut(&peer) else { return };
+        let is_new = entry.add_found(addresses);
+        let is_unscheduled = entry.next_dial.is_none() && !entry.is_only_discovered;
+        if entry.is_linked || !(is_new || is_unscheduled) {
             return;
         }
-        let is_new = entry.next_dial.is_none();
-        entry.next_dial.get_or_insert(now);
+        entry.attempts = 0;
+        entry.dial_by(entry.dialled_at.map_or(now, |at| now.max(at + DIAL_AGAIN.first)));
         self.unlinked.insert(peer);
         self.next_dials = now;
-        if is_new {
-            self.dial(ctx, view);
+        self.dial(ctx, view);
+    }
+
+    /// A peer is provably alive: it keeps its backoff, but does not wait for a turn among the lost peers.
+    pub fn on_heard(&mut self, peer: NodeId) {
+        if let Some(entry) = self.peers.get_mut(&peer)
+            && let Some(at) = entry.next_dial
+        {
+            entry.is_expected = true;
+            self.next_dials = self.next_dials.min(at);
         }
     }
 
@@ -153,6 +213,7 @@ impl Links {
     pub fn on_published(&mut self, ctx: &Context, node: NodeId, addresses: Arc<[SocketAddr]>) -> bool {
         let peer = self.peers.entry(node).or_default();
         peer.published = addresses;
+        peer.is_only_discovered = false;
         if !peer.is_linked {
             let head_start = if ctx.me < node { Duration::ZERO } else { DIAL_SECOND };
             peer.dial_by(ctx.now.mono + head_start);
@@ -230,8 +291,6 @@ impl Links {
             if (is_lost && now < *next_lost) || !peer.has_address() {
                 continue;
             }
-            let mut addresses = peer.found.clone();
-            addresses.extend(&*peer.published);
             if is_lost {
                 let pause = if is_alone { DIAL_ALONE.after(self.dials_alone) } else { DIAL_AGAIN.longest };
                 *next_lost = now + pause;
@@ -239,9 +298,10 @@ impl Links {
             }
             peer.is_expected = false;
             peer.attempts = peer.attempts.saturating_add(1);
-            let wait = DIAL_AGAIN.after(peer.attempts);
-            peer.next_dial = Some(now + wait);
-            let addresses = addresses.into_iter().collect();
+            let is_last = peer.is_only_discovered && peer.attempts >= DISCOVERED_ATTEMPTS_MAX;
+            peer.next_dial = (!is_last).then(|| now + DIAL_AGAIN.after(peer.attempts));
+            peer.dialled_at = Some(now);
+            let addresses = peer.addresses();
             ctx.emit(if view.may_only_renew {
                 Output::AskRenewal { peer: node, addresses }
             } else {
@@ -252,7 +312,8 @@ impl Links {
 
     /// The cause of failed dials is mended: every peer is dialled at once.
     pub fn dial_all_again(&mut self, ctx: &mut Context, view: &View<'_>) {
-        for peer in self.peers.values_mut().filter(|peer| !peer.is_linked && peer.next_dial.is_some()) {
+        let is_sought = |peer: &&mut Peer| peer.next_dial.is_some() || peer.is_only_discovered;
+        for peer in self.peers.values_mut().filter(|peer| !peer.is_linked).filter(is_sought) {
             peer.attempts = 0;
             peer.dial_by(ctx.now.mono);
         }
@@ -277,9 +338,7 @@ impl Links {
         let unlinked = self.unlinked.iter().filter(|node| is_missed(**node));
         let sought = unlinked.filter_map(|node| Some((*node, self.peers.get(node)?)));
         let sought = sought.filter(|(_, peer)| peer.attempts > 0);
-        sought
-            .map(|(node, peer)| (node, peer.found.iter().chain(&*peer.published).copied().collect()))
-            .collect()
+        sought.map(|(node, peer)| (node, peer.addresses())).collect()
     }
 
     /// A peer came up as a member. How often it did, each time within so long after the one before; None if

@@ -126,6 +126,69 @@ fn a_peer_that_does_not_answer_is_dialled_after_longer_and_longer_waits() {
     assert_eq!(bench.dials_within(100), []);
 }
 
+fn at_port(port: u16) -> SocketAddr {
+    SocketAddr::new(address().ip(), port)
+}
+
+#[test]
+fn a_new_address_of_a_lost_peer_is_dialled_promptly_and_a_known_one_is_not() {
+    let mut bench = Bench::new();
+    bench.act(|links, ctx, view| links.on_found(ctx, view, ONE, vec![address()]));
+    bench.dials_within(300);
+    while bench.dials_within(1).is_empty() {}
+    for _ in 0..10 {
+        bench.act(|links, ctx, view| links.on_found(ctx, view, ONE, vec![address()]));
+        assert_eq!(bench.dials_within(1), []);
+    }
+    bench.act(|links, ctx, view| links.on_found(ctx, view, ONE, vec![at_port(2)]));
+    assert_eq!(bench.dialled(), [ONE]);
+    bench.act(|links, ctx, view| links.on_found(ctx, view, ONE, vec![at_port(3)]));
+    assert_eq!(bench.dialled(), [], "at most once a second");
+    assert_eq!(bench.dials_within(1), [(1, ONE)]);
+}
+
+#[test]
+fn new_addresses_replace_those_that_were_reported_least_recently() {
+    let mut bench = Bench::new();
+    for port in 2..=40 {
+        bench.pass(1);
+        bench.act(|links, ctx, view| links.on_found(ctx, view, ONE, vec![at_port(port)]));
+        bench.act(|links, ctx, view| links.on_found(ctx, view, ONE, vec![address()]));
+    }
+    bench.dialled();
+    bench.pass(60);
+    bench.act(Links::dial);
+    let Some(Output::Dial { addresses, .. }) = bench.ctx.poll_output() else { panic!("no dial") };
+    assert_eq!(addresses, [1].into_iter().chain(26..=40).map(at_port).collect::<Vec<_>>());
+}
+
+#[test]
+fn a_discovered_peer_is_dialled_a_few_times_unless_it_has_a_record() {
+    let mut bench = Bench::new();
+    let discover = |bench: &mut Bench, port| {
+        bench.act(|links, ctx, view| links.on_discovered(ctx, view, ONE, vec![at_port(port)]));
+        bench.dials_within(3_600).len()
+    };
+    assert_eq!(discover(&mut bench, 1), 5);
+    assert_eq!(discover(&mut bench, 1), 0);
+    assert_eq!(discover(&mut bench, 2), 5);
+    bench.publish(ONE);
+    assert!(discover(&mut bench, 2) > 50);
+}
+
+#[test]
+fn a_peer_that_is_heard_indirectly_does_not_wait_behind_the_lost_ones() {
+    let mut bench = Bench::new();
+    (0..20).for_each(|n| bench.publish(NodeId([n; 32])));
+    bench.dials_within(600);
+    let mut dials = 0;
+    for _ in 0..150 {
+        bench.links.on_heard(ONE);
+        dials += bench.dials_within(2).iter().filter(|(_, node)| *node == ONE).count();
+    }
+    assert_eq!(dials, 5, "once a minute");
+}
+
 #[test]
 fn of_two_nodes_the_one_with_the_higher_id_dials_later() {
     let mut bench = Bench::new();

@@ -145,7 +145,8 @@ impl Rest<'_> {
 
 impl Others for Rest<'_> {
     fn state(&self, node: NodeId) -> MemberState {
-        self.membership.state(node)
+        // A job needs a link to its workers: its batches run elsewhere.
+        if self.membership.is_unreachable(node) { MemberState::Down } else { self.membership.state(node) }
     }
 
     fn service(&self, node: NodeId) -> Service {

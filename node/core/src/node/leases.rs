@@ -162,7 +162,7 @@ struct Rest<'a> {
 
 impl Others for Rest<'_> {
     fn is_alive(&self, node: NodeId) -> bool {
-        self.membership.is_alive(node)
+        self.membership.is_alive(node) && !self.membership.is_unreachable(node)
     }
 
     fn in_self_doubt(&self) -> bool {

@@ -154,9 +154,13 @@ impl Node {
     }
 
     pub(crate) fn on_found(&mut self, peer: NodeId, addresses: Vec<SocketAddr>) {
-        if peer != self.ctx.me && !self.authority.is_revoked(&peer.into()) {
+        if self.may_dial(peer) {
             self.with_links(|links, ctx, view| links.on_found(ctx, view, peer, addresses));
         }
+    }
+
+    pub(super) fn may_dial(&self, peer: NodeId) -> bool {
+        peer != self.ctx.me && !self.authority.is_revoked(&peer.into())
     }
 
     /// Members that are missed and do not answer where they are known to be. One that left in order is missed by a
@@ -338,6 +342,11 @@ impl Node {
         let event = match event {
             E::Up { node, .. } => {
                 Event::new(EventKind::MemberUp, format!("{} is alive", self.name(node))).about(node)
+            }
+            E::Suspect { node } if self.membership.is_heard_indirectly(node) => {
+                Event::new(EventKind::MemberSuspect, format!("{} is unreachable", self.name(node)))
+                    .about(node)
+                    .because("it responds through other members, but none of them relays traffic")
             }
             E::Suspect { node } => {
                 Event::new(EventKind::MemberSuspect, format!("{} missed its probes", self.name(node)))

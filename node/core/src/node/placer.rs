@@ -126,6 +126,10 @@ impl Members for Node {
         self.membership.is_alive(node)
     }
 
+    fn is_heard_indirectly(&self, node: NodeId) -> bool {
+        self.membership.is_heard_indirectly(node)
+    }
+
     fn in_self_doubt(&self) -> bool {
         self.membership.in_self_doubt()
     }

@@ -1,5 +1,6 @@
 //! How a node begins, and goes on with what its disk gave back.
 
+use super::reachability::AddressChanges;
 use super::{Node, NodeConfig, Own, Restored, StartError, refresh, restoring};
 use crate::agent::Agent;
 use crate::catalogue::Catalogue;
@@ -132,6 +133,7 @@ impl Node {
             links: Links::new(now.mono),
             zones: Zones::new(config.timing),
             next_refresh: now.mono,
+            address_changes: AddressChanges::default(),
             leaving: false,
             catalogue: Catalogue::new(guard),
             agent: Agent::new(now.mono, own.instances),

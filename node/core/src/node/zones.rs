@@ -317,7 +317,7 @@ pub(super) fn gateways_to(
             fits(&summary.zone) && *node != me && summary.office != Office::None
         };
         let gateways = zones.summaries().filter(is_way);
-        let linked = gateways.filter(|(node, _)| links.is_linked(*node));
+        let linked = gateways.filter(|(node, _)| links.is_linked(*node) && !zones.is_heard_indirectly(*node));
         let mut linked: Vec<_> = linked.map(|(node, _)| (node, links.rtt(node))).collect();
         linked.sort_by_key(|(_, rtt)| rtt.unwrap_or(Duration::MAX));
         linked

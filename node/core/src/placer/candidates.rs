@@ -109,7 +109,8 @@ impl Placer {
             hindrance: if view.catalogue.service(node) != Service::Open {
                 Some(Verdict::Cordoned)
             } else {
-                (!view.links.is_linked(node)).then_some(Verdict::Unreachable)
+                (!view.links.is_linked(node) || view.members.is_heard_indirectly(node))
+                    .then_some(Verdict::Unreachable)
             },
             ..Candidate::new(node, &info.labels, free)
         })

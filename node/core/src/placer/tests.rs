@@ -49,6 +49,10 @@ impl Members for Rest {
         self.alive.contains(&node)
     }
 
+    fn is_heard_indirectly(&self, _: NodeId) -> bool {
+        false
+    }
+
     fn in_self_doubt(&self) -> bool {
         false
     }

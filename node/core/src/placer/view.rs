@@ -34,6 +34,8 @@ pub(crate) trait Members {
     /// The members that are alive, this node too.
     fn alive(&self) -> Box<dyn Iterator<Item = NodeId> + '_>;
     fn is_alive(&self, node: NodeId) -> bool;
+    /// Whether a member is alive although its link, if there is one, does not work.
+    fn is_heard_indirectly(&self, node: NodeId) -> bool;
     /// Whether this node doubts that it sees others as they are.
     fn in_self_doubt(&self) -> bool;
     /// The load of a member, as it was heard last.

@@ -33,7 +33,7 @@ pub struct NodeInfo {
     /// Higher with each start, and after each time that the mesh held it for dead.
     #[n(0)]
     pub generation: u64,
-    /// Where it can be reached, as `ip:port`: quinn on UDP, libp2p on TCP.
+    /// Where it can be reached, as `ip:port` or `dns-name:port`: quinn on UDP, libp2p on TCP.
     #[n(1)]
     pub addresses: Vec<String>,
     /// Its failure domain.

@@ -212,6 +212,17 @@ impl Zones {
         }
     }
 
+    /// A peer, which may be a gateway, is provably alive without a usable link.
+    pub fn heard_indirectly(&mut self, now: Mono, peer: NodeId) {
+        if let Some(gate) = &mut self.gate {
+            gate.membership.heard_indirectly(now, peer);
+        }
+    }
+
+    pub fn is_heard_indirectly(&self, peer: NodeId) -> bool {
+        self.gate.as_ref().is_some_and(|gate| gate.membership.is_heard_indirectly(peer))
+    }
+
     pub fn set_rtt(&mut self, peer: NodeId, rtt: Duration) {
         if let Some(gate) = &mut self.gate {
             gate.membership.set_rtt(peer, rtt);
