@@ -14,6 +14,7 @@ use crate::lookup::Lookup;
 use crate::mail::Mail;
 use crate::memo::Memo;
 use crate::network::{Packet, Stream, StreamId};
+use crate::paths::PathNetwork;
 use crate::shelf::Shelf;
 use crate::step::Due;
 use crate::stores::SharedStores;
@@ -53,6 +54,7 @@ pub(crate) mod luck {
     pub const HOSTS: u64 = 2;
     pub const NODES: u64 = 3;
     pub const GOSSIP: u64 = 4;
+    pub const PATHS: u64 = 5;
 }
 
 /// Many nodes, and everything around them.
@@ -74,6 +76,8 @@ pub struct Cluster {
     pub(crate) islands: Vec<Vec<usize>>,
     pub(crate) island_of: Vec<usize>,
     pub(crate) links: Links<Packet>,
+    /// Only in runs with paths.
+    pub(crate) paths: Option<Box<PathNetwork>>,
     pub(crate) streams: BTreeMap<StreamId, Stream>,
     pub(crate) gossip: Gossip,
     pub(crate) shelf: Shelf,
@@ -159,6 +163,7 @@ impl Cluster {
             islands,
             island_of,
             links,
+            paths: None,
             streams: BTreeMap::new(),
             shelf: Shelf::default(),
             transfers: Transfers::default(),

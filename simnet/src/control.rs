@@ -32,6 +32,7 @@ impl Cluster {
         for first in zone.into_iter().chain(island.filter(|_| zone == Some(i))) {
             self.introduce(i, first);
         }
+        self.introduce_seeds(i);
     }
 
     /// Starts a host that is off, from what its disk holds.
@@ -70,6 +71,7 @@ impl Cluster {
         };
         let node = Node::new(config, host.disk.restored(), host.now(time));
         host.node = Some(node.expect("a host whose papers are in order"));
+        self.open_endpoint(i);
         self.observe(i, &Observed::Started);
         self.drain(i);
     }
@@ -108,6 +110,7 @@ impl Cluster {
     pub fn boot(&mut self, i: usize) {
         self.start(i);
         self.discover(i);
+        self.introduce_seeds(i);
     }
 
     /// A host hears of a few others that are up.
@@ -146,6 +149,8 @@ impl Cluster {
         while let Some(input) = self.hosts[i].backlog.pop_front() {
             self.feed(i, input);
         }
+        self.publish_addresses(i);
+        self.arm_endpoint(i);
         self.arm(i);
     }
 
@@ -154,6 +159,7 @@ impl Cluster {
     pub fn cut(&mut self, from: usize, to: usize) {
         let before = self.links.is_cut(from as u32, to as u32);
         self.links.cut(from as u32, to as u32);
+        self.review_graph_soon();
         if before {
             return;
         }
@@ -338,6 +344,6 @@ impl Cluster {
 
     pub(crate) fn address(&self, i: usize) -> SocketAddr {
         let [high, low] = u16::try_from(i).unwrap_or_default().to_be_bytes();
-        SocketAddr::from(([10, 0, high, low], 8081))
+        self.local_address(i).unwrap_or(SocketAddr::from(([10, 0, high, low], 8081)))
     }
 }

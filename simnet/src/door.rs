@@ -38,7 +38,9 @@ impl Cluster {
     /// an admission key have one to give: the first of each zone.
     pub(crate) fn ask_renewal(&mut self, i: usize, peer: NodeId) {
         let Some(peer) = self.host_of(&peer) else { return };
-        if self.first_of_zone(peer) != Some(peer) || !self.reachable(i, peer) {
+        // The request needs no link.
+        let passes = self.is_adjacent(i, peer) && self.links.passes(self.time, i as u32, peer as u32);
+        if self.first_of_zone(peer) != Some(peer) || !self.hosts[i].is_up() || !passes {
             return;
         }
         let now = self.hosts[peer].now(self.time);

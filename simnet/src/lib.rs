@@ -43,6 +43,7 @@ mod mail;
 mod memo;
 mod network;
 mod outputs;
+mod paths;
 #[cfg(feature = "plants")]
 pub mod plants;
 pub mod plot;

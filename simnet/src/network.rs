@@ -2,6 +2,7 @@
 
 use crate::cluster::Cluster;
 use crate::link::{Care, Class, Parcel};
+use crate::paths::Udp;
 use crate::step::{Due, Job};
 use orbweave_core::Input;
 use orbweave_core::io::SyncId;
@@ -43,6 +44,8 @@ pub(crate) enum Packet {
     Letter(Vec<u8>),
     Frame(StreamId, Vec<u8>),
     Closed(StreamId),
+    /// In a run with paths, everything but gossip travels inside these.
+    Udp(Box<Udp>),
 }
 
 fn length(bytes: &[u8]) -> u32 {
@@ -51,6 +54,14 @@ fn length(bytes: &[u8]) -> u32 {
 
 impl Cluster {
     fn send(&mut self, from: usize, to: u32, care: Care, bytes: u32, payload: Packet) {
+        if self.paths.is_some() && !matches!(payload, Packet::Gossip(_)) {
+            self.send_over_paths(from, to as usize, care, bytes, payload);
+        } else {
+            self.put_on_link(from, to, care, bytes, payload);
+        }
+    }
+
+    pub(crate) fn put_on_link(&mut self, from: usize, to: u32, care: Care, bytes: u32, payload: Packet) {
         // A message that its end has seen by now takes the line and changes nothing there.
         let moot = matches!(payload, Packet::Gossip(id) if self.gossip.has_seen(id, to));
         let parcel = Parcel::new(from as u32, to, care, bytes, payload);
@@ -170,6 +181,7 @@ impl Cluster {
                     self.feed(to, Input::SyncClosed { id });
                 }
             }
+            Packet::Udp(udp) => self.receive_udp(to, *udp),
             Packet::Datagram(_) | Packet::Letter(_) | Packet::Gossip(_) => {}
         }
     }
@@ -202,14 +214,15 @@ impl Cluster {
     }
 
     pub(crate) fn reachable(&self, i: usize, peer: usize) -> bool {
-        self.hosts[i].is_up()
-            && self.hosts[peer].is_up()
-            && self.links.passes(self.time, i as u32, peer as u32)
+        self.hosts[i].is_up() && self.hosts[peer].is_up() && self.carries(i, peer)
     }
 
     /// A node wants a link.
     pub(crate) fn dial(&mut self, i: usize, peer: NodeId, addresses: &[SocketAddr]) {
         let Some(there) = self.found_at(i, &peer, addresses) else { return };
+        if self.paths.is_some() {
+            return self.dial_over_paths(i, there, addresses);
+        }
         let peer = there as u32;
         if !self.reachable(i, there) {
             let class = self.links.route(i as u32, peer).model.class;
@@ -225,14 +238,20 @@ impl Cluster {
         let (a, b) = (self.hosts[i].life, self.hosts[peer].life);
         let known = |from: usize, to: usize| self.hosts[from].links.get(&(to as u32)).copied();
         let already = known(i, peer) == Some(b) && known(peer, i) == Some(a);
-        if already || !self.reachable(i, peer) {
-            return;
+        if !already && self.reachable(i, peer) && self.admit_each_other(i, peer) {
+            let rtt = self.links.round_trip(self.time, i as u32, peer as u32);
+            self.establish(i, peer, rtt);
         }
+    }
+
+    pub(crate) fn admit_each_other(&mut self, i: usize, peer: usize) -> bool {
         self.tell_times(i, peer);
-        if !self.admits(i, peer) || !self.admits(peer, i) {
-            return;
-        }
-        let rtt = self.links.round_trip(self.time, i as u32, peer as u32);
+        self.admits(i, peer) && self.admits(peer, i)
+    }
+
+    /// Both hosts have a new link.
+    pub(crate) fn establish(&mut self, i: usize, peer: usize, rtt: Duration) {
+        let (a, b) = (self.hosts[i].life, self.hosts[peer].life);
         self.supersede(i, peer);
         self.supersede(peer, i);
         for (me, other, life) in [(i, peer, b), (peer, i, a)] {
@@ -243,7 +262,9 @@ impl Cluster {
         }
         let satellite = self.is_satellite(i) || self.is_satellite(peer);
         let one_zone = self.hosts[i].options.zone == self.hosts[peer].options.zone;
-        if let Some(model) = self.faults.gossip.filter(|_| !satellite && one_zone) {
+        if let Some(model) =
+            self.faults.gossip.filter(|_| !satellite && one_zone && self.is_adjacent(i, peer))
+        {
             self.gossip.linked(model, i as u32, peer as u32);
         }
         let class = self.links.route(i as u32, peer as u32).model.class;
@@ -265,6 +286,7 @@ impl Cluster {
     /// A host gives a link up; the other side notices by itself.
     pub(crate) fn unlink(&mut self, i: usize, peer: usize) {
         self.hosts[i].links.remove(&(peer as u32));
+        self.close_connection(i, peer);
         self.leave_mesh(i, peer);
         self.close_streams(i, peer);
         let id = self.hosts[peer].id;
@@ -278,7 +300,8 @@ impl Cluster {
         let other = &self.hosts[peer as usize];
         let silent =
             other.life != life || other.node.is_none() || !self.links.passes(self.time, i as u32, peer);
-        if same && silent {
+        // With paths, a link ends when its connection has been idle.
+        if same && silent && self.paths.is_none() {
             self.unlink(i, peer as usize);
         }
     }
@@ -307,8 +330,10 @@ impl Cluster {
                 let all = self.hosts[host].links.keys().copied();
                 let zone = &self.hosts[host].options.zone;
                 let partner = |peer: &u32| {
-                    let peer = &self.hosts[*peer as usize];
-                    !peer.is_scheduled() && peer.options.zone == *zone
+                    let other = &self.hosts[*peer as usize];
+                    !other.is_scheduled()
+                        && other.options.zone == *zone
+                        && self.is_adjacent(host, *peer as usize)
                 };
                 let peers: Vec<u32> = all.filter(partner).collect();
                 self.gossip.fill(model, &mut self.gossip_dice, host as u32, &peers);
@@ -319,6 +344,7 @@ impl Cluster {
     /// The links of a host went with it; its peers notice by and by.
     pub(crate) fn lose_links(&mut self, i: usize) {
         let life = self.hosts[i].life;
+        self.close_endpoint(i);
         for &peer in std::mem::take(&mut self.hosts[i].links).keys() {
             self.links.reset(i as u32, peer);
             self.leave_mesh(i, peer as usize);

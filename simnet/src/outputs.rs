@@ -4,7 +4,7 @@ use crate::cluster::Cluster;
 use crate::host::Instance;
 use crate::step::{Due, Job};
 use crate::transfer::{Line, Ticket};
-use orbweave_core::io::{LotInput, LotOutput, RunLot, Start};
+use orbweave_core::io::{LotInput, LotOutput, RunLot, Start, Write};
 use orbweave_core::job::ticket::Pack;
 use orbweave_core::{ExecutorEvent, Output};
 use orbweave_model::{Hash, Mono, NodeId};
@@ -49,6 +49,11 @@ impl Cluster {
                 self.hosts[i].instances.remove(&instance);
             }
             Output::Persist { batch, writes } => {
+                for write in &writes {
+                    if let Write::PutRecord { value, .. } = write {
+                        self.note_addresses(i, value);
+                    }
+                }
                 self.hosts[i].disk.write(&mut self.shelf, batch, writes);
                 self.write_on(i);
             }
@@ -101,7 +106,7 @@ impl Cluster {
         let Some(done) = done else { return };
         let (to, from) = (done.to as usize, done.from as usize);
         self.events += 1;
-        if self.links.passes(self.time, done.to, done.from) && self.hosts[from].node.is_some() {
+        if self.carries(to, from) && self.hosts[from].node.is_some() {
             let round_trip = self.links.round_trip(self.time, done.to, done.from);
             self.later(to, round_trip * FETCH_ROUND_TRIPS, Job::Fetched(done.hash, Ok(())));
         } else {

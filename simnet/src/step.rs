@@ -60,6 +60,8 @@ pub(crate) enum Job {
         peer: u32,
     },
     StreamFailed(SyncId),
+    /// The timer of its transport, in a run with paths.
+    Endpoint,
     /// A peer answered with a new certificate.
     Certified(Vec<u8>),
 }
@@ -188,6 +190,7 @@ impl Cluster {
                 }
                 self.feed(i, Input::Lot { job, lot, outcome });
             }
+            Job::Endpoint => self.wake_endpoint(i),
             Job::Linked { peer } => self.link(i, peer as usize),
             Job::Silent { peer, life } => self.notice(i, peer, life),
             Job::Closed { peer } => {

@@ -20,7 +20,7 @@ pub struct Calm {
 impl Calm {
     pub(super) fn observe(&mut self, cluster: &Cluster, host: usize, event: &Observed<'_>) {
         let now = cluster.time;
-        if !cluster.links.is_whole() {
+        if !cluster.links.is_whole() || cluster.lacks_paths() {
             (self.links, self.any) = (now, now);
         }
         if cluster.links.weather != Default::default() {

@@ -165,7 +165,8 @@ impl Churn {
 
     fn within_budget(&mut self, cluster: &Cluster) -> Result<(), String> {
         let now = cluster.time;
-        if cluster.calm_for() < CALM * 2 || !cluster.is_honest() {
+        // The budget is for direct links: a relay also carries the traffic of others.
+        if cluster.calm_for() < CALM * 2 || !cluster.is_honest() || cluster.paths.is_some() {
             self.minute = None;
             return Ok(());
         }

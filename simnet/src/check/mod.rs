@@ -19,6 +19,7 @@
 //! | [`Rollouts`] | starts: what is new goes to a few slots at a time, and to none once it failed |
 //! | [`WorkKept`] | holders: nobody gives a slot up but for a reason that holds |
 //! | [`Deaths`] | verdicts: nobody is buried on one word, or by a node that lost its sight |
+//! | `Surplus` | runs with paths: no duplicates while the link graph is connected |
 //! | [`Twins`] | two processes with one key: the younger ends |
 //! | [`Dark`] | verdicts on satellites: nobody is missed who was in no reach |
 //! | [`Reconciled`] | reconciliations: what either side knew before, both know after |
@@ -51,6 +52,7 @@ mod records;
 mod rollouts;
 pub mod settled;
 mod stores;
+mod surplus;
 mod twins;
 mod yielding;
 
@@ -77,6 +79,7 @@ pub use records::Records;
 pub use rollouts::Rollouts;
 pub use settled::{converged, gone, healthy, members_agree, placed};
 pub use stores::Stores;
+pub(crate) use surplus::{Surplus, is_judged};
 pub use twins::Twins;
 
 use crate::cluster::Cluster;
@@ -218,6 +221,13 @@ pub fn with_an_end() -> Vec<Box<dyn Checker>> {
 impl Cluster {
     /// Shows every checker what happened at a host.
     pub(crate) fn observe(&mut self, host: usize, event: &Observed<'_>) {
+        if self.paths.is_some() {
+            self.review_graph();
+            // A host is still up while its death is observed.
+            if matches!(event, Observed::Started | Observed::Killed | Observed::Frozen | Observed::Thawed) {
+                self.review_graph_soon();
+            }
+        }
         let mut calm = std::mem::take(&mut self.calm);
         calm.observe(self, host, event);
         self.calm = calm;

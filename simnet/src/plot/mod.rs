@@ -35,8 +35,14 @@ pub struct Story {
 
 /// Runs a schedule and draws what happened.
 pub fn story(schedule: Schedule, seed: u64) -> Story {
+    story_of(Run::of(schedule, seed))
+}
+
+/// Executes a run and draws what happened.
+#[doc(hidden)]
+pub fn story_of(run: Run) -> Story {
     let recording = Rc::new(RefCell::new(Recording::default()));
-    let run = Run::of(schedule, seed).watched_also_by(Box::new(Recorder(recording.clone())));
+    let run = run.watched_also_by(Box::new(Recorder(recording.clone())));
     let schedule = run.schedule().clone();
     let report = run.execute();
     let svg = panels::draw(&schedule, &report, &recording.borrow());

@@ -37,6 +37,7 @@ impl Stage {
                 self.start(i);
             }
         }
+        self.cluster.heal_paths();
         for i in 0..self.cluster.hosts.len() {
             if self.cluster.hosts[i].is_up() {
                 self.cluster.discover(i);

@@ -30,10 +30,10 @@ pub use report::{Bytes, Report};
 pub use reunion::Reunion;
 pub use stopwatch::Measurement;
 
-use crate::check::{Checker, Violation};
+use crate::check::{Checker, Surplus, Violation};
 use crate::cluster::Cluster;
 use crate::deciding::Deciding;
-use crate::schedule::{Expect, Expectation, FaultOptions, Schedule};
+use crate::schedule::{Expect, Expectation, FaultOptions, PathAction, PathsPlan, Scenario, Schedule};
 use apply::Ledger;
 use measure::{Measured, Watch};
 use orbweave_model::Mono;
@@ -80,6 +80,7 @@ impl Default for RunOptions {
 pub struct Run {
     seed: u64,
     schedule: Schedule,
+    paths: Option<PathsPlan>,
     checkers: Option<Vec<Box<dyn Checker>>>,
     also: Vec<Box<dyn Checker>>,
     tell_all: bool,
@@ -98,12 +99,22 @@ impl Run {
         Self {
             seed,
             schedule: schedule.with_random_faults(seed),
+            paths: None,
             checkers: None,
             also: Vec::new(),
             tell_all: false,
             until_broken: false,
             clock: None,
         }
+    }
+
+    /// The run of a whole scenario file, with paths if it has any.
+    #[doc(hidden)]
+    pub fn of_scenario(scenario: Scenario, seed: u64) -> Self {
+        let Scenario { mut schedule, paths } = scenario;
+        let end_ms = paths.as_ref().map_or(0, PathsPlan::end_ms);
+        schedule.faults_s = schedule.faults_s.max(end_ms.div_ceil(1_000));
+        Self { paths, ..Self::of(schedule, seed) }
     }
 
     /// Measures by this clock how long the run takes.
@@ -136,6 +147,10 @@ impl Run {
     /// Its hosts, started, for whoever lets time pass by hand.
     pub fn into_cluster(self) -> Cluster {
         let mut cluster = boot::cluster(&self.schedule, self.seed);
+        if let Some(plan) = &self.paths {
+            cluster.use_paths(plan);
+            cluster.watched_also_by(Box::<Surplus>::default());
+        }
         boot::start_all(&mut cluster, &self.schedule);
         cluster
     }
@@ -157,8 +172,12 @@ impl Run {
     }
 
     fn run(self) -> Report {
-        let Self { seed, schedule, checkers, also, tell_all, until_broken, clock } = self;
+        let Self { seed, schedule, paths, checkers, also, tell_all, until_broken, clock } = self;
         let mut cluster = boot::cluster(&schedule, seed);
+        if let Some(plan) = &paths {
+            cluster.use_paths(plan);
+            cluster.watched_also_by(Box::<Surplus>::default());
+        }
         let fills = |e: &Expectation| matches!(e.that, Expect::FilledWithin { .. });
         if let Some(clock) = clock.clone().filter(|_| schedule.expectations.iter().any(fills)) {
             cluster.deciding = Deciding::timed_by(clock);
@@ -173,7 +192,7 @@ impl Run {
         cluster.until_broken = until_broken;
         let mut stage = Stage { cluster, ledger: Ledger::default(), measured, stopwatch, broken: Vec::new() };
         boot::start_all(&mut stage.cluster, &schedule);
-        stage.first_phase(&schedule, seed);
+        stage.first_phase(&schedule, paths.as_ref(), seed);
         if !schedule.healed {
             stage.expect_at_end(&schedule, None);
         }
@@ -229,12 +248,14 @@ impl Stage {
     }
 
     /// Lets things go wrong.
-    fn first_phase(&mut self, schedule: &Schedule, seed: u64) {
+    fn first_phase(&mut self, schedule: &Schedule, paths: Option<&PathsPlan>, seed: u64) {
         let mut agenda: Vec<(u64, Agenda<'_>)> = Vec::new();
         // What is expected at the moment of an event is expected before it.
         let timed = schedule.expectations.iter().filter_map(|e| Some((e.at_ms?, Agenda::Expect(&e.that))));
         agenda.extend(timed);
         agenda.extend(schedule.events.iter().map(|event| (event.at_ms, Agenda::Event(event))));
+        let of_paths = paths.into_iter().flat_map(|plan| &plan.events);
+        agenda.extend(of_paths.map(|event| (event.at_ms, Agenda::Path(&event.action))));
         if let Some(kills) = &schedule.kills {
             agenda.extend(
                 (0..kills.count).map(|k| {
@@ -265,6 +286,17 @@ impl Stage {
                 Agenda::Kill(back_after) => {
                     if let Some(host) = self.kill_somebody(&mut victims) {
                         back.push_back((at + back_after, host));
+                    }
+                }
+                Agenda::Path(PathAction::ChangeAddress(name)) => {
+                    self.cluster.host_named(name).into_iter().for_each(|i| self.cluster.change_address(i));
+                }
+                Agenda::Path(PathAction::CrashRelay { back_after_ms }) => {
+                    if let Some(relay) = self.cluster.busiest_relay() {
+                        self.cluster.count_path_event("relay-crash");
+                        self.cluster.kill(relay);
+                        back.push_back((at + back_after_ms, relay));
+                        back.make_contiguous().sort_by_key(|(when, _)| *when);
                     }
                 }
             }
@@ -318,6 +350,7 @@ enum Agenda<'a> {
     Event(&'a crate::schedule::Timed),
     Expect(&'a crate::schedule::Expect),
     Kill(u64),
+    Path(&'a PathAction),
     /// A window of measurement begins or ends.
     Measure,
 }

@@ -161,6 +161,9 @@ impl Stage {
         let mut violations = cluster.violations().to_vec();
         violations.extend(broken);
         let failed = !violations.is_empty() || unconverged.is_some();
+        let mut coverage = measured.coverage();
+        let of_paths = cluster.paths.iter().flat_map(|network| &network.coverage);
+        coverage.0.extend(of_paths.map(|(name, count)| (format!("paths:{name}"), *count)));
         Report {
             scenario: schedule.name,
             seed,
@@ -189,7 +192,7 @@ impl Stage {
             converged_after: took,
             unconverged,
             recoveries: measured.recovered.clone(),
-            coverage: measured.coverage(),
+            coverage,
             story: match &measured.told {
                 Some(told) => told.clone(),
                 None if failed => cluster.story(STORY_LINES),

@@ -4,6 +4,7 @@
 mod clones;
 mod jobs;
 mod messages;
+mod paths;
 mod people;
 mod stores;
 
@@ -30,6 +31,7 @@ mod luck {
     pub const JOBS: u64 = 14;
     pub const MESSAGES: u64 = 15;
     pub const STORES: u64 = 16;
+    pub const PATHS: u64 = 17;
 }
 
 impl Schedule {

@@ -22,6 +22,7 @@ mod matrix;
 mod options;
 mod orbit;
 mod parts;
+mod paths;
 mod repeat;
 
 pub use crate::link::WeatherLine;
@@ -31,6 +32,8 @@ pub use kind::Kind;
 pub use options::FaultOptions;
 pub use orbit::{Place, Shell, Sky};
 pub use parts::{Expect, Expectation, Hosts, Kills, Medium, Net, Sight, Window};
+#[doc(hidden)]
+pub use paths::{PathAction, PathEvent, PathsPlan, Scenario};
 pub use repeat::Repeat;
 
 use serde::{Deserialize, Serialize};

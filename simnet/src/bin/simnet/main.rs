@@ -18,7 +18,7 @@ mod threads;
 mod wall;
 
 use clap::{Args, Parser, Subcommand};
-use orbweave_simnet::schedule::TIME_MAX_S;
+use orbweave_simnet::schedule::{Scenario, TIME_MAX_S};
 use orbweave_simnet::{FaultOptions, RunOptions, Schedule};
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -140,14 +140,39 @@ struct Drawn {
     /// A file of fault options in TOML, in the place of the usual ones
     #[arg(long, value_name = "FILE")]
     options: Option<PathBuf>,
+    /// Draw NAT, broken pairs, relay crashes and address changes, and run path selection on every host
+    #[arg(long)]
+    paths: bool,
+}
+
+/// The source of a seed's scenario.
+struct Source {
+    options: RunOptions,
+    paths: bool,
+}
+
+impl Source {
+    fn draw(&self, seed: u64) -> Scenario {
+        let RunOptions { nodes, faults } = &self.options;
+        if self.paths {
+            Scenario::draw(seed, *nodes, faults)
+        } else {
+            Scenario { schedule: Schedule::draw_with_messages(seed, *nodes, faults), paths: None }
+        }
+    }
 }
 
 impl Drawn {
-    fn options(&self) -> Result<RunOptions, String> {
+    fn source(&self) -> Result<Source, String> {
         let mut faults = self.options.as_deref().map_or(Ok(FaultOptions::default()), read::options)?;
         faults.faults_s = self.faults_s.unwrap_or(faults.faults_s);
         faults.check()?;
-        Ok(RunOptions { nodes: self.nodes, faults })
+        let source = Source { options: RunOptions { nodes: self.nodes, faults }, paths: self.paths };
+        if self.paths {
+            let Scenario { schedule, paths } = source.draw(0);
+            paths.map_or(Ok(()), |paths| paths.check(&schedule))?;
+        }
+        Ok(source)
     }
 }
 
@@ -159,21 +184,14 @@ fn main() -> ExitCode {
         Command::Run(a) => one::run(&a.file, a.seed, a.output.json, a.output.trace.as_deref()),
         Command::Emulate(a) => emulate::run(&a),
         Command::Replay(a) => one::run(&a.file, None, a.output.json, a.output.trace.as_deref()),
-        Command::Swarm(a) => a.drawn.options().and_then(|options| {
-            swarm::run(&swarm::Swarm {
-                seeds: a.seeds,
-                jobs: a.jobs,
-                json: a.json,
-                shrink: a.shrink,
-                options,
-            })
+        Command::Swarm(a) => a.drawn.source().and_then(|source| {
+            swarm::run(&swarm::Swarm { seeds: a.seeds, jobs: a.jobs, json: a.json, shrink: a.shrink, source })
         }),
-        Command::Draw(a) => a.drawn.options().map(|options| {
-            let drawn = Schedule::draw_with_messages(a.seed, options.nodes, &options.faults);
-            println!("{}", drawn.to_toml().trim_end());
+        Command::Draw(a) => a.drawn.source().map(|source| {
+            println!("{}", source.draw(a.seed).to_toml().trim_end());
             true
         }),
-        Command::Shrink(a) => a.drawn.options().and_then(|options| shrinking::run(a.seed, &options)),
+        Command::Shrink(a) => a.drawn.source().and_then(|source| shrinking::run(a.seed, &source)),
         Command::Plot(a) => plot::run(&a.file, a.seed, &a.out),
         Command::Plants(a) => plants::run(&a),
     };

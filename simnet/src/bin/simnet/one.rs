@@ -10,12 +10,13 @@ use std::time::Duration;
 
 /// Runs a scenario; says whether all that must hold held.
 pub fn run(file: &Path, seed: Option<u64>, json: bool, trace: Option<&Path>) -> Result<bool, String> {
-    let schedule = read::scenario(file)?;
+    let scenario = read::scenario(file)?;
+    let schedule = &scenario.schedule;
     let seed = seed.or(schedule.seed).unwrap_or(0);
     let bar = ProgressBar::new_spinner().with_message(format!("{} with seed {seed}", schedule.name));
     bar.set_style(ProgressStyle::default_spinner());
     bar.enable_steady_tick(Duration::from_millis(100));
-    let run = Run::of(schedule, seed);
+    let run = Run::of_scenario(scenario, seed);
     let report = wall::measured(if trace.is_some() { run.telling_all() } else { run });
     bar.finish_and_clear();
     if let Some(path) = trace {
@@ -82,6 +83,13 @@ pub fn words(report: &Report) -> String {
             "satellites' links: {all} bytes a satellite and second, {contact} a second of contact"
         ));
     }
+    let paths = report
+        .coverage
+        .0
+        .iter()
+        .filter_map(|(name, n)| Some(format!("{} {n}", name.strip_prefix("paths:")?)));
+    let paths: Vec<String> = paths.collect();
+    lines.extend((!paths.is_empty()).then(|| format!("paths: {}", paths.join(", "))));
     lines.extend(report.reunions.iter().map(reunion));
     lines.extend(report.violations.iter().map(|violation| format!("VIOLATION {violation}")));
     lines.push(match (&report.unconverged, report.converged_after) {

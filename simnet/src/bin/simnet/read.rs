@@ -1,6 +1,7 @@
 //! What comes from files and arguments.
 
-use orbweave_simnet::{FaultOptions, Schedule};
+use orbweave_simnet::FaultOptions;
+use orbweave_simnet::schedule::Scenario;
 use std::fs;
 use std::ops::Range;
 use std::path::Path;
@@ -31,15 +32,16 @@ pub fn options(path: &Path) -> Result<FaultOptions, String> {
 }
 
 /// A scenario, with the matrix of round trips that it names.
-pub fn scenario(path: &Path) -> Result<Schedule, String> {
+pub fn scenario(path: &Path) -> Result<Scenario, String> {
     let folder = path.parent().unwrap_or(Path::new("."));
-    let mut schedule = Schedule::parse(&text(path)?).map_err(|e| format!("{}: {e}", path.display()))?;
+    let Scenario { mut schedule, paths } =
+        Scenario::parse(&text(path)?).map_err(|e| format!("{}: {e}", path.display()))?;
     if let Some(matrix) = schedule.links.matrix.clone() {
         let file = folder.join(matrix);
         let measured = text(&file)?;
         schedule.links.read_matrix(&measured).map_err(|e| format!("{}: {e}", file.display()))?;
     }
-    schedule.load(|name| text(&folder.join(name)))
+    Ok(Scenario { schedule: schedule.load(|name| text(&folder.join(name)))?, paths })
 }
 
 fn text(path: &Path) -> Result<String, String> {

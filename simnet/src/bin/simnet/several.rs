@@ -28,11 +28,11 @@ struct Line {
 /// each run as it ends, as a line of JSON if that is wanted, and then the worst figures.
 pub fn run(file: &Path, seeds: &Range<u64>, jobs: Option<usize>, json: bool) -> Result<bool, String> {
     let begin = wall::now();
-    let schedule = read::scenario(file)?;
+    let scenario = read::scenario(file)?;
     let bar = ProgressBar::new(seeds.end - seeds.start);
     let all = Mutex::new(Vec::new());
     threads::each(jobs, seeds.clone(), |seed| {
-        let report = wall::measured(Run::of(schedule.clone(), seed));
+        let report = wall::measured(Run::of_scenario(scenario.clone(), seed));
         let told = if json { one::line(&report) } else { Ok(one::words(&report)) };
         bar.suspend(|| println!("{}", told.unwrap_or_else(|error| error)));
         if let Ok(mut all) = all.lock() {
@@ -42,7 +42,7 @@ pub fn run(file: &Path, seeds: &Range<u64>, jobs: Option<usize>, json: bool) -> 
     });
     bar.finish_and_clear();
     let all = all.into_inner().map_err(|_| "a thread panicked".to_owned())?;
-    let line = worst(schedule.name, &all, wall::seconds_since(begin));
+    let line = worst(scenario.schedule.name, &all, wall::seconds_since(begin));
     println!("{}", serde_json::to_string(&line).map_err(|e| e.to_string())?);
     Ok(line.failed.is_empty())
 }

@@ -1,9 +1,9 @@
 //! `simnet swarm`: many seeds, one run a thread.
 
-use crate::{shrinking, threads, wall};
+use crate::{Source, shrinking, threads, wall};
 use indicatif::{ProgressBar, ProgressStyle};
 use orbweave_simnet::run::{Coverage, Recovery};
-use orbweave_simnet::{FaultOptions, Report, Run, RunOptions, Schedule};
+use orbweave_simnet::{FaultOptions, Report, Run};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -22,7 +22,7 @@ pub struct Swarm {
     pub jobs: Option<usize>,
     pub json: bool,
     pub shrink: bool,
-    pub options: RunOptions,
+    pub source: Source,
 }
 
 /// The last line of `--json`.
@@ -61,6 +61,8 @@ struct Found {
     /// The longest recovery, and its seed.
     slowest: Option<(Recovery, u64)>,
     bytes: Vec<u64>,
+    /// Seconds of runs with paths in which surplus replicas were judged, and in which they were not.
+    judged_s: [u64; 2],
 }
 
 /// Runs the seeds; says whether all that must hold held in each.
@@ -73,9 +75,7 @@ pub fn run(swarm: &Swarm) -> Result<bool, String> {
     }
     let found = Mutex::new(Found::default());
     threads::each(swarm.jobs, swarm.seeds.clone(), |seed| {
-        let RunOptions { nodes, faults } = &swarm.options;
-        let drawn = Schedule::draw_with_messages(seed, *nodes, faults);
-        let report = wall::measured(Run::of(drawn, seed));
+        let report = wall::measured(Run::of_scenario(swarm.source.draw(seed), seed));
         if let Some(failure) = report.failure() {
             bar.suspend(|| eprintln!("seed {seed}: {failure}: {}", words(&report)));
         }
@@ -88,9 +88,10 @@ pub fn run(swarm: &Swarm) -> Result<bool, String> {
     let mut found = found.into_inner().map_err(|_| "a thread of the swarm panicked".to_owned())?;
     found.broken.sort_by_key(|broken| broken.seed);
     found.unconverged.sort();
-    let usual = FaultOptions { faults_s: swarm.options.faults.faults_s, ..FaultOptions::default() };
+    let Source { options, paths } = &swarm.source;
+    let usual = FaultOptions { faults_s: options.faults.faults_s, ..FaultOptions::default() };
     let rare =
-        if count >= ASKED_FROM && swarm.options.faults == usual { found.rare(count) } else { Vec::new() };
+        if count >= ASKED_FROM && options.faults == usual && !paths { found.rare(count) } else { Vec::new() };
     for what in &rare {
         eprintln!(
             "{what} occurs in less than one of {COVERED_ONE_IN} seeds: what is drawn does not cover it"
@@ -103,7 +104,7 @@ pub fn run(swarm: &Swarm) -> Result<bool, String> {
         failing.sort_unstable();
         failing.dedup();
         for seed in failing.into_iter().take(SHRUNK_MAX) {
-            shrinking::run(seed, &swarm.options)?;
+            shrinking::run(seed, &swarm.source)?;
         }
     }
     let wall_s = wall::seconds_since(begin);
@@ -153,6 +154,9 @@ impl Found {
         self.recovery_p99_ms.extend(report.recovery_ms.p99);
         let slowest = report.recoveries.iter().max().cloned().map(|recovery| (recovery, seed));
         self.slowest = self.slowest.take().max(slowest);
+        for (sum, name) in self.judged_s.iter_mut().zip(["paths:seconds-judged", "paths:seconds-settling"]) {
+            *sum += report.coverage.0.get(name).unwrap_or(&0);
+        }
         self.bytes.push(report.bytes_per_node_s.land);
     }
 
@@ -177,6 +181,10 @@ impl Found {
             println!("the slowest recovery: {slot} of seed {seed}, for {ms} ms from {at_ms} ms on");
         }
         spread("sent a node and second", &mut self.bytes, "bytes");
+        let [judged, settling] = self.judged_s;
+        if judged + settling > 0 {
+            println!("the link graph was connected and settled for {judged} of {} s", judged + settling);
+        }
         println!(
             "{count} seeds in {wall_s:.1} s: {} violations, {} seeds did not converge; peak memory {} MiB",
             self.broken.len(),

@@ -68,7 +68,11 @@ struct Line {
 
 /// Runs a scenario on processes; says whether all that must hold held.
 pub fn run(arguments: &Arguments) -> Result<bool, String> {
-    let schedule = read::scenario(&arguments.file)?;
+    let scenario = read::scenario(&arguments.file)?;
+    if scenario.paths.is_some() {
+        return Err("[paths] cannot be emulated on processes; use `simnet run`".into());
+    }
+    let schedule = scenario.schedule;
     let seed = arguments.seed.or(schedule.seed).unwrap_or(0);
     let script = Script::of(Run::of(schedule.clone(), seed).schedule())?;
     let simulated = simulated(&schedule, seed);

@@ -1,0 +1,144 @@
+//! Partial connectivity causes no duplicates. While the link graph is connected:
+//!
+//! - no live node is declared down;
+//! - no node starts a slot whose live holder it does not count;
+//! - no slot runs on two hosts for longer than a handover takes.
+//!
+//! A relay crash, an address change or a broken link that leaves the graph connected gets no settling time.
+//! This checker watches only runs with paths.
+
+use super::{Checker, Observed};
+use crate::cluster::Cluster;
+use orbweave_core::{EventKind, Node, Output};
+use orbweave_model::{Mono, WorkloadName};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// The settling time after a real split: nodes redial each other at least once a minute.
+const AFTER_SPLIT: Duration = Duration::from_secs(75);
+/// A node that was really dead or frozen may be declared down until this long after it is back.
+const AFTER_RETURN: Duration = Duration::from_secs(30);
+/// In a handover the old instance drains for two seconds after its holder learns of the new one.
+const OVERLAP_MAX: Duration = Duration::from_secs(10);
+const LOOK_EVERY: Duration = Duration::from_millis(500);
+
+/// A slot and two hosts that run it.
+type Duplicate = (WorkloadName, u32, usize, usize);
+
+#[derive(Debug, Default)]
+pub(crate) struct Surplus {
+    leaving: BTreeSet<usize>,
+    /// Since when each duplicate has run.
+    duplicates: BTreeMap<Duplicate, Mono>,
+    look_at: Mono,
+}
+
+impl Checker for Surplus {
+    fn name(&self) -> &'static str {
+        "surplus"
+    }
+
+    fn reads_messages(&self) -> bool {
+        false
+    }
+
+    fn observe(&mut self, cluster: &Cluster, host: usize, event: &Observed<'_>) -> Result<(), String> {
+        match event {
+            Observed::Leaving => drop(self.leaving.insert(host)),
+            Observed::Started => drop(self.leaving.remove(&host)),
+            _ if !is_judged(cluster) => self.duplicates.clear(),
+            _ if self.leaving.contains(&host) => {}
+            Observed::Output(Output::Notify(event)) if event.kind == EventKind::MemberDown => {
+                let victim = event.about.and_then(|id| cluster.host_of(&id));
+                if victim.is_some_and(|victim| self.is_live(cluster, victim)) {
+                    let cause = event.cause.as_deref().unwrap_or_default();
+                    return Err(format!(
+                        "{} ({cause}), but it is alive and the graph is connected",
+                        event.text
+                    ));
+                }
+            }
+            Observed::Output(Output::Start(start)) => {
+                return self.check_start(cluster, host, &start.workload, start.slot);
+            }
+            Observed::Settled if cluster.time >= self.look_at => {
+                self.look_at = cluster.time + LOOK_EVERY;
+                return self.check_duplicates(cluster);
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+}
+
+/// Whether the link graph is connected and has settled.
+pub(crate) fn is_judged(cluster: &Cluster) -> bool {
+    cluster.connected_for().is_some_and(|time| time >= AFTER_SPLIT)
+}
+
+impl Surplus {
+    fn is_live(&self, cluster: &Cluster, host: usize) -> bool {
+        let ran_for = cluster.ran_for(host);
+        // A host that has run since the start was never dead.
+        let is_settled = ran_for >= AFTER_RETURN || ran_for == cluster.time();
+        is_settled && !self.leaving.contains(&host)
+    }
+
+    fn check_start(
+        &self,
+        cluster: &Cluster,
+        host: usize,
+        name: &WorkloadName,
+        slot: u32,
+    ) -> Result<(), String> {
+        let (starter, Some(node)) = (&cluster.hosts[host], cluster.hosts[host].up()) else { return Ok(()) };
+        // A node that restarts resumes its own slots before it has met anybody.
+        let is_resumed = starter.started.iter().any(|(_, n, s)| (n, *s) == (name, slot))
+            && cluster.ran_for(host) < AFTER_RETURN;
+        let replaced = cluster.on_land_of(0, &starter.options.zone).find(|(i, holder)| {
+            holder.instances.values().any(|x| x.running && (&x.workload, x.slot) == (name, slot))
+                && self.is_live(cluster, *i)
+                && !node.counts(holder.id)
+        });
+        match replaced.filter(|_| !is_resumed) {
+            Some((_, holder)) => {
+                Err(format!("it starts {name}/{slot} in place of {}, which runs it", holder.name))
+            }
+            None => Ok(()),
+        }
+    }
+
+    fn check_duplicates(&mut self, cluster: &Cluster) -> Result<(), String> {
+        let mut hosts: BTreeMap<(&WorkloadName, u32), BTreeSet<usize>> = BTreeMap::new();
+        for (i, host) in cluster.up().filter(|(i, _)| self.is_live(cluster, *i)) {
+            for instance in host.instances.values().filter(|instance| instance.running) {
+                hosts.entry((&instance.workload, instance.slot)).or_default().insert(i);
+            }
+        }
+        let before = std::mem::take(&mut self.duplicates);
+        for ((name, slot), hosts) in hosts {
+            for (&a, &b) in hosts.iter().flat_map(|a| hosts.range(a + 1..).map(move |b| (a, b))) {
+                let duplicate = (name.clone(), slot, a, b);
+                let since = before.get(&duplicate).copied().unwrap_or(cluster.time);
+                self.duplicates.insert(duplicate, since);
+            }
+        }
+        let overdue = self.duplicates.extract_if(.., |_, since| cluster.time.since(*since) > OVERLAP_MAX);
+        let overdue: Vec<Duplicate> = overdue.map(|(duplicate, _)| duplicate).collect();
+        match overdue.into_iter().find(|duplicate| !has_slots_per_zone(cluster, duplicate)) {
+            Some((name, slot, a, b)) => {
+                let (a, b) = (&cluster.hosts[a].name, &cluster.hosts[b].name);
+                Err(format!("{name}/{slot} has run on both {a} and {b} for {OVERLAP_MAX:?}"))
+            }
+            None => Ok(()),
+        }
+    }
+}
+
+/// A workload on each node numbers its slots in each zone.
+fn has_slots_per_zone(cluster: &Cluster, (name, _, a, b): &Duplicate) -> bool {
+    let is_on_each_node =
+        |node: &Node| node.workloads().iter().any(|w| w.name == *name && w.spec.is_on_each_node());
+    let (a, b) = (&cluster.hosts[*a], &cluster.hosts[*b]);
+    a.options.zone != b.options.zone && a.up().is_some_and(is_on_each_node)
+}

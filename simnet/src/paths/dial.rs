@@ -1,0 +1,170 @@
+//! Dials and handshakes. Three packets must get through; then both ends have the link at once.
+
+use super::connection::Connection;
+use super::driver::Quic;
+use crate::cluster::Cluster;
+use orbweave_model::{Hash, Mono};
+use orbweave_paths::{LinkInfo, SessionInfo, is_stand_in, peer_address};
+use std::net::SocketAddr;
+use std::time::Duration;
+
+/// A dial without a response looks for a relay after this long.
+const SEEK_AFTER: Duration = Duration::from_millis(250);
+const RETRANSMIT_AFTER: Duration = Duration::from_secs(1);
+const DEADLINE: Duration = Duration::from_secs(3);
+
+/// A dial in progress.
+#[derive(Debug)]
+pub(super) struct Dial {
+    id: u64,
+    addresses: Vec<SocketAddr>,
+    seek_at: Option<Mono>,
+    retransmit_at: Mono,
+    deadline: Mono,
+}
+
+impl Dial {
+    pub fn next_timeout(&self) -> Mono {
+        self.seek_at.into_iter().fold(self.retransmit_at.min(self.deadline), Mono::min)
+    }
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct Handshake {
+    dial: u64,
+    client: usize,
+    server: usize,
+    step: Step,
+}
+
+#[derive(Debug, Clone, Copy)]
+enum Step {
+    Hello {
+        sent: Mono,
+    },
+    Welcome {
+        sent: Mono,
+    },
+    /// With the server's address as the client sees it.
+    Finish {
+        rtt: Duration,
+        server_address: SocketAddr,
+    },
+}
+
+impl Cluster {
+    /// The node dials a peer.
+    pub(crate) fn dial_over_paths(&mut self, i: usize, peer: usize, addresses: &[SocketAddr]) {
+        self.set_known_addresses(i, peer, addresses.to_vec());
+        self.begin_dial(i, peer);
+    }
+
+    /// Dials every address that is known of a peer, and through a relay if there is one.
+    pub(super) fn begin_dial(&mut self, i: usize, peer: usize) {
+        let (now, id) = (self.time, self.hosts[peer].id);
+        let Some(network) = &mut self.paths else { return };
+        let Some(endpoint) = &mut network.endpoints[i] else { return };
+        network.dials += 1;
+        let dial = endpoint.dials.entry(peer).or_insert(Dial {
+            id: network.dials,
+            addresses: Vec::new(),
+            seek_at: network.is_enabled.then_some(now + SEEK_AFTER),
+            retransmit_at: now + RETRANSMIT_AFTER,
+            deadline: now + DEADLINE,
+        });
+        let known = network.known[i].get(&peer).into_iter().flatten().copied();
+        let relayed = endpoint.paths.has_route(now, id).then(|| peer_address(id));
+        let tried = dial.addresses.len();
+        for address in known.chain(endpoint.paths.addresses_of(id)).chain(relayed) {
+            if !dial.addresses.contains(&address) {
+                dial.addresses.push(address);
+                dial.deadline = now + DEADLINE;
+            }
+        }
+        let (dial, new) = (dial.id, dial.addresses[tried..].to_vec());
+        self.send_hellos(i, peer, dial, new);
+        self.arm_endpoint(i);
+    }
+
+    pub(super) fn advance_dial(&mut self, i: usize, peer: usize) {
+        let (now, id) = (self.time, self.hosts[peer].id);
+        let Some(network) = &mut self.paths else { return };
+        let Some(endpoint) = &mut network.endpoints[i] else { return };
+        let Some(dial) = endpoint.dials.get_mut(&peer) else { return };
+        if dial.seek_at.take_if(|at| *at <= now).is_some() {
+            endpoint.paths.seek(now, id);
+            let known = network.known[i].get(&peer).map(Vec::as_slice).unwrap_or_default();
+            endpoint.paths.set_peer_addresses(now, id, known);
+        }
+        if dial.deadline <= now {
+            endpoint.dials.remove(&peer);
+        } else if dial.retransmit_at <= now {
+            dial.retransmit_at = now + RETRANSMIT_AFTER;
+            let (dial, addresses) = (dial.id, dial.addresses.clone());
+            self.send_hellos(i, peer, dial, addresses);
+        }
+    }
+
+    fn send_hellos(&mut self, client: usize, server: usize, dial: u64, addresses: Vec<SocketAddr>) {
+        let hello = Handshake { dial, client, server, step: Step::Hello { sent: self.time } };
+        addresses.into_iter().for_each(|to| self.send_quic(client, to, Quic::Handshake(hello.clone())));
+    }
+
+    pub(super) fn handle_handshake(&mut self, i: usize, from: SocketAddr, handshake: Handshake) {
+        let Handshake { dial, client, server, step } = handshake;
+        let is_open = self.endpoint(client).and_then(|e| e.dials.get(&server)).is_some_and(|d| d.id == dial);
+        let step = match step {
+            Step::Hello { sent } if i == server => Step::Welcome { sent },
+            Step::Welcome { sent } if i == client && is_open => {
+                Step::Finish { rtt: self.time.since(sent), server_address: from }
+            }
+            Step::Finish { rtt, server_address } if i == server && is_open => {
+                return self.complete_dial(dial, [(client, from), (server, server_address)], rtt);
+            }
+            _ => return,
+        };
+        self.send_quic(i, from, Quic::Handshake(Handshake { step, ..handshake }));
+    }
+
+    /// `ends` holds the client and the server, each with its address as the other sees it.
+    fn complete_dial(&mut self, id: u64, ends: [(usize, SocketAddr); 2], rtt: Duration) {
+        let [(client, _), (server, _)] = ends;
+        if !self.admit_each_other(client, server) {
+            self.endpoint(client).map(|endpoint| endpoint.dials.remove(&server));
+            return;
+        }
+        let Some(network) = &mut self.paths else { return };
+        for [(me, observed), (peer, home)] in [ends, [ends[1], ends[0]]] {
+            let session = network.is_enabled.then(|| SessionInfo {
+                secret: Hash::of(&id.to_be_bytes()).0,
+                relays: !network.no_relay.contains(&peer),
+                is_remote: self.hosts[me].options.zone != self.hosts[peer].options.zone,
+                observed: Some(observed).filter(|address| !is_stand_in(*address)),
+            });
+            let Some(endpoint) = &mut network.endpoints[me] else { continue };
+            let host = &self.hosts[peer];
+            let link = LinkInfo {
+                peer: host.id,
+                boot: host.life.into(),
+                home,
+                rtt,
+                accepted: me == server,
+                session,
+            };
+            endpoint.paths.handle_link_up(self.time, link);
+            let known = network.known[me].get(&peer).map(Vec::as_slice).unwrap_or_default();
+            endpoint.paths.set_peer_addresses(self.time, host.id, known);
+            endpoint.dials.remove(&peer);
+            endpoint.connections.insert(peer, Connection::new(self.time, id, home, rtt));
+        }
+        if is_stand_in(ends[0].1) {
+            network.count("relayed-dial");
+            if self.hosts[client].options.zone != self.hosts[server].options.zone {
+                network.count("relayed-between-zones");
+            }
+        }
+        self.establish(client, server, rtt);
+        self.arm_endpoint(client);
+        self.arm_endpoint(server);
+    }
+}

@@ -1,0 +1,246 @@
+//! Passes every packet through [`Paths`](orbweave_paths::Paths), and carries out its outputs.
+
+use super::connection::{Connection, Segment};
+use super::dial::{Dial, Handshake};
+use crate::cluster::Cluster;
+use crate::link::{Care, Parcel};
+use crate::network::Packet;
+use crate::step::Job;
+use orbweave_core::Input;
+use orbweave_model::{Mono, NodeId};
+use orbweave_paths::{Hop, Output, PathKind, Reason, Received, Route};
+use std::net::SocketAddr;
+
+const PACKET_BYTES: usize = 1_200;
+/// The header and tag of a QUIC packet.
+const HEADER_BYTES: usize = 30;
+
+/// A UDP packet, or the several that carry one long message.
+#[derive(Debug, Clone)]
+pub(crate) struct Udp {
+    from: SocketAddr,
+    to: SocketAddr,
+    /// The real frame, unless the packet is plain QUIC. Zeros stand in for the QUIC packet inside.
+    frame: Option<Vec<u8>>,
+    quic: Option<Quic>,
+}
+
+/// The content of a QUIC packet, which only its two ends read.
+#[derive(Debug, Clone)]
+pub(super) enum Quic {
+    Handshake(Handshake),
+    Segment { sender: usize, segment: Segment },
+}
+
+impl Quic {
+    fn bytes(&self) -> usize {
+        match self {
+            Self::Handshake(_) => PACKET_BYTES,
+            Self::Segment { segment, .. } => segment.bytes() as usize,
+        }
+    }
+}
+
+impl Cluster {
+    /// Sends a message of the node on its connection to a peer.
+    pub(crate) fn send_over_paths(&mut self, i: usize, peer: usize, care: Care, bytes: u32, packet: Packet) {
+        let now = self.time;
+        let Some(connection) = self.connection(i, peer) else { return };
+        let segment = match care {
+            Care::Lossy => connection.send_datagram(now, bytes, packet),
+            Care::Ordered => connection.send_on_stream(now, bytes, packet),
+        };
+        self.send_segments(i, peer, vec![segment]);
+    }
+
+    fn send_segments(&mut self, i: usize, peer: usize, segments: Vec<Segment>) {
+        let Some(connection) = self.connection(i, peer) else { return };
+        let (to, due) = (connection.remote, connection.next_timeout());
+        for segment in segments {
+            self.send_quic(i, to, Quic::Segment { sender: i, segment });
+        }
+        self.arm_endpoint_by(i, Some(due));
+    }
+
+    pub(super) fn send_quic(&mut self, i: usize, to: SocketAddr, quic: Quic) {
+        let now = self.time;
+        let Some(endpoint) = self.endpoint(i) else { return };
+        let packets = quic.bytes().div_ceil(PACKET_BYTES).max(1);
+        match endpoint.paths.route(now, to, packets, matches!(quic, Quic::Handshake(_))) {
+            Route::Plain => self.send_udp(i, to, None, Some(quic)),
+            Route::Framed(hop) => self.send_framed(i, &hop, quic),
+            Route::Drop => {}
+        }
+    }
+
+    fn send_framed(&mut self, i: usize, hop: &Hop, quic: Quic) {
+        let Some(endpoint) = self.endpoint(i) else { return };
+        let mut frame = Vec::new();
+        let length = (HEADER_BYTES + quic.bytes()).min(PACKET_BYTES);
+        endpoint.paths.seal(hop, &[0; PACKET_BYTES][..length], &mut frame);
+        self.send_udp(i, hop.to, Some(frame), Some(quic));
+    }
+
+    fn send_udp(&mut self, i: usize, to: SocketAddr, frame: Option<Vec<u8>>, quic: Option<Quic>) {
+        let Some(network) = &mut self.paths else { return };
+        let Some((owner, from)) = network.internet.send(self.time, i, to) else { return };
+        let bytes = frame.as_ref().map_or(0, Vec::len).max(quic.as_ref().map_or(0, Quic::bytes));
+        let udp = Packet::Udp(Box::new(Udp { from, to, frame, quic }));
+        self.put_on_link(i, owner as u32, Care::Lossy, bytes as u32, udp);
+    }
+
+    /// A packet arrives at a host's site. A frozen process loses it.
+    pub(crate) fn receive_udp(&mut self, i: usize, udp: Udp) {
+        let (now, Udp { from, to, frame, quic }) = (self.time, udp);
+        let Some(network) = &mut self.paths else { return };
+        let is_accepted = self.hosts[i].is_up() && network.internet.accepts(now, i, from, to);
+        let Some(endpoint) = network.endpoints[i].as_mut().filter(|_| is_accepted) else { return };
+        let received = match &frame {
+            Some(frame) => endpoint.paths.handle_frame(now, from, frame),
+            None => {
+                endpoint.paths.handle_plain(now, from);
+                Received::Deliver { from, packet: &[] }
+            }
+        };
+        match (received, quic) {
+            (Received::Forward { hop, .. }, Some(quic)) => self.send_framed(i, &hop, quic),
+            (Received::Deliver { from, .. }, Some(Quic::Handshake(step))) => {
+                self.handle_handshake(i, from, step)
+            }
+            (Received::Deliver { from, .. }, Some(Quic::Segment { sender, segment })) => {
+                self.receive_segment(i, (sender, from), segment);
+            }
+            _ => {}
+        }
+        self.drain_paths(i);
+    }
+
+    fn receive_segment(&mut self, i: usize, (peer, from): (usize, SocketAddr), segment: Segment) {
+        let (now, id) = (self.time, segment.connection);
+        let Some(connection) = self.connection(i, peer).filter(|c| c.id == id && c.remote == from) else {
+            return;
+        };
+        let (packets, lost) = connection.receive(now, segment);
+        self.send_segments(i, peer, lost);
+        for packet in packets {
+            self.arrived(Parcel::new(peer as u32, i as u32, Care::Lossy, 0, packet));
+        }
+    }
+
+    /// The timer of a host's transport fires.
+    pub(crate) fn wake_endpoint(&mut self, i: usize) {
+        let (now, is_up) = (self.time, self.hosts[i].is_up());
+        let Some(endpoint) = self.endpoint(i).filter(|endpoint| endpoint.armed == Some(now)) else { return };
+        if !is_up {
+            endpoint.armed = None;
+            return;
+        }
+        endpoint.paths.handle_timeout(now);
+        let connections = endpoint.connections.iter().filter(|(_, c)| c.next_timeout() <= now);
+        let connections: Vec<usize> = connections.map(|(peer, _)| *peer).collect();
+        let dials: Vec<usize> = endpoint.dials.keys().copied().collect();
+        for peer in connections {
+            match self.connection(i, peer) {
+                Some(connection) if connection.is_idle(now) => self.unlink(i, peer),
+                Some(connection) => {
+                    let segments = connection.handle_timeout(now);
+                    self.send_segments(i, peer, segments);
+                }
+                None => {}
+            }
+        }
+        dials.into_iter().for_each(|peer| self.advance_dial(i, peer));
+        self.drain_paths(i);
+        if let Some(endpoint) = self.endpoint(i) {
+            endpoint.armed = None;
+        }
+        self.arm_endpoint(i);
+    }
+
+    /// Sets the timer of a host's transport.
+    pub(crate) fn arm_endpoint(&mut self, i: usize) {
+        let Some(endpoint) = self.endpoint(i) else { return };
+        let connections = endpoint.connections.values().map(Connection::next_timeout);
+        let due = connections.chain(endpoint.dials.values().map(Dial::next_timeout)).min();
+        self.arm_endpoint_by(i, due);
+    }
+
+    /// Moves the timer forward to `due` or to the timeout of `Paths`, whose outputs make it due immediately.
+    fn arm_endpoint_by(&mut self, i: usize, due: Option<Mono>) {
+        let now = self.time;
+        let Some(endpoint) = self.endpoint(i) else { return };
+        let of_paths = if endpoint.paths.has_output() { Some(now) } else { endpoint.paths.next_timeout() };
+        let Some(at) = due.into_iter().chain(of_paths).min().map(|at| at.max(now)) else { return };
+        if endpoint.armed.is_none_or(|armed| at < armed) {
+            endpoint.armed = Some(at);
+            self.later(i, at.since(now), Job::Endpoint);
+        }
+    }
+
+    /// A host gave a link up.
+    pub(crate) fn close_connection(&mut self, i: usize, peer: usize) {
+        let (now, id) = (self.time, self.hosts[peer].id);
+        let Some(endpoint) = self.endpoint(i) else { return };
+        endpoint.connections.remove(&peer);
+        endpoint.paths.handle_link_down(now, id);
+        self.arm_endpoint(i);
+    }
+
+    fn drain_paths(&mut self, i: usize) {
+        let is_enabled = self.paths.as_ref().is_some_and(|network| network.is_enabled);
+        while let Some(output) = self.endpoint(i).and_then(|endpoint| endpoint.paths.poll_output()) {
+            if is_enabled {
+                self.handle_paths_output(i, output);
+            }
+        }
+        self.arm_endpoint_by(i, None);
+    }
+
+    fn handle_paths_output(&mut self, i: usize, output: Output) {
+        match output {
+            Output::Send { to, frame } => self.send_udp(i, to, Some(frame), None),
+            Output::Dial(peer) => self.host_of(&peer).into_iter().for_each(|peer| self.begin_dial(i, peer)),
+            Output::Close(peer) => self.host_of(&peer).into_iter().for_each(|peer| self.unlink(i, peer)),
+            Output::PathChanged(peer) => self.follow_path(i, peer),
+            Output::Heard { peer } => {
+                self.count_path_event("heard-only");
+                let now = self.hosts[i].now(self.time);
+                self.hosts[i].node.iter_mut().for_each(|node| node.heard_indirectly(now, peer));
+                self.drain(i);
+            }
+            Output::Observed => self.publish_addresses(i),
+            Output::OpenTunnel(_) => {}
+        }
+    }
+
+    fn follow_path(&mut self, i: usize, peer: NodeId) {
+        let now = self.time;
+        let report = self.endpoint(i).and_then(|endpoint| endpoint.paths.path_of(now, peer));
+        let Some((report, rtt)) = report.and_then(|report| Some((report, report.rtt?))) else { return };
+        match (report.path, report.reason) {
+            (PathKind::Relayed { hops: 2.., .. }, _) => self.count_path_event("several-hops"),
+            (PathKind::Relayed { .. }, _) => self.count_path_event("moved-to-relay"),
+            (_, Reason::Upgraded) => self.count_path_event("upgraded-to-direct"),
+            _ => {}
+        }
+        if let Some(connection) = self.host_of(&peer).and_then(|peer| self.connection(i, peer)) {
+            connection.reset_path(rtt);
+            self.arm_endpoint(i);
+        }
+        self.feed(i, Input::Rtt { peer, rtt });
+    }
+
+    /// Passes the node its interface address and the public addresses that peers observe.
+    pub(crate) fn publish_addresses(&mut self, i: usize) {
+        let Some(local) = self.local_address(i).filter(|_| self.hosts[i].is_up()) else { return };
+        let public = self.endpoint(i).map(|e| e.paths.public_addresses(&[local])).unwrap_or_default();
+        let addresses: Vec<String> = [local].iter().chain(&public).map(ToString::to_string).collect();
+        let now = self.hosts[i].now(self.time);
+        self.hosts[i].node.as_mut().into_iter().for_each(|node| node.set_addresses(now, addresses.clone()));
+        self.drain(i);
+    }
+
+    fn connection(&mut self, i: usize, peer: usize) -> Option<&mut Connection> {
+        self.endpoint(i)?.connections.get_mut(&peer)
+    }
+}

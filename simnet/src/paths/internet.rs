@@ -1,0 +1,157 @@
+//! Addresses, NAT and firewalls: which UDP packet reaches which host.
+
+use orbweave_model::Mono;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+const PORT: u16 = 8081;
+/// The first port that a symmetric NAT allocates.
+const MAPPED_PORTS_FROM: u16 = 20_000;
+/// A NAT forgets a mapping after this long without an outgoing packet, as strict routers do.
+const MAPPING_TTL: Duration = Duration::from_secs(30);
+
+/// Both kinds accept packets only from addresses to which the host has sent recently.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Nat {
+    /// One port for all destinations.
+    Cone,
+    /// Another port for each.
+    Symmetric,
+}
+
+#[derive(Debug, Clone, Default)]
+struct Site {
+    nat: Option<Nat>,
+    /// Counts address changes, and is part of the public address.
+    epoch: u8,
+    /// The public port for each destination, and when it was last used.
+    mappings: BTreeMap<SocketAddr, (u16, Mono)>,
+    allocated: u16,
+}
+
+#[derive(Debug)]
+pub(super) struct Internet {
+    sites: Vec<Site>,
+    /// Pairs between which nothing passes, in both orders.
+    apart: BTreeSet<(usize, usize)>,
+}
+
+impl Internet {
+    pub fn new(hosts: usize) -> Self {
+        Self { sites: vec![Site::default(); hosts], apart: BTreeSet::new() }
+    }
+
+    pub fn set_nat(&mut self, host: usize, nat: Nat) {
+        self.sites[host].nat = Some(nat);
+    }
+
+    pub fn separate(&mut self, one: &[usize], other: &[usize]) {
+        self.apart.extend(one.iter().flat_map(|a| other.iter().flat_map(move |b| [(*a, *b), (*b, *a)])));
+    }
+
+    /// Removes a host's NAT and firewall rules.
+    pub fn open(&mut self, host: usize) {
+        self.sites[host].nat = None;
+        self.apart.retain(|(a, b)| *a != host && *b != host);
+    }
+
+    pub fn change_address(&mut self, host: usize) {
+        let site = &mut self.sites[host];
+        site.epoch = site.epoch.wrapping_add(1);
+        site.mappings.clear();
+    }
+
+    pub fn has_moved(&self, host: usize) -> bool {
+        self.sites[host].epoch != 0
+    }
+
+    /// The address of a host's interface. Behind NAT nobody can reach it.
+    pub fn local_address(&self, host: usize) -> SocketAddr {
+        let [high, low] = (host as u16).to_be_bytes();
+        match self.sites[host].nat {
+            Some(_) => SocketAddr::from(([192, 168, high, low], PORT)),
+            None => self.public_address(host, PORT),
+        }
+    }
+
+    /// Whether a host can dial another without help.
+    pub fn can_dial(&self, from: usize, to: usize) -> bool {
+        self.sites[to].nat.is_none() && !self.apart.contains(&(from, to))
+    }
+
+    pub fn is_adjacent(&self, a: usize, b: usize) -> bool {
+        self.can_dial(a, b) || self.can_dial(b, a)
+    }
+
+    /// Sends a packet. Returns the host that owns `to` and the source address that it sees.
+    pub fn send(&mut self, now: Mono, host: usize, to: SocketAddr) -> Option<(usize, SocketAddr)> {
+        let site = &mut self.sites[host];
+        let live = site.mappings.get(&to).filter(|(_, used)| now.since(*used) < MAPPING_TTL);
+        let port = match (site.nat, live) {
+            (None | Some(Nat::Cone), _) => PORT,
+            (Some(Nat::Symmetric), Some((port, _))) => *port,
+            (Some(Nat::Symmetric), None) => {
+                site.allocated = (site.allocated + 1) % (u16::MAX - MAPPED_PORTS_FROM);
+                MAPPED_PORTS_FROM + site.allocated
+            }
+        };
+        if site.nat.is_some() {
+            site.mappings.insert(to, (port, now));
+        }
+        let IpAddr::V4(ip) = to.ip() else { return None };
+        let [10, _, high, low] = ip.octets() else { return None };
+        let owner = usize::from(u16::from_be_bytes([high, low]));
+        let passes = owner < self.sites.len() && owner != host && !self.apart.contains(&(host, owner));
+        passes.then(|| (owner, self.public_address(host, port)))
+    }
+
+    /// Whether a packet that arrives at a host's site reaches its socket.
+    pub fn accepts(&self, now: Mono, host: usize, from: SocketAddr, to: SocketAddr) -> bool {
+        let site = &self.sites[host];
+        let live = site.mappings.get(&from).filter(|(_, used)| now.since(*used) < MAPPING_TTL);
+        let port = if site.nat.is_some() { live.map(|(port, _)| *port) } else { Some(PORT) };
+        port.is_some_and(|port| to == self.public_address(host, port))
+    }
+
+    fn public_address(&self, host: usize, port: u16) -> SocketAddr {
+        let [high, low] = (host as u16).to_be_bytes();
+        SocketAddr::from(([10, self.sites[host].epoch, high, low], port))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Sends a packet, and returns its source address if it arrives.
+    fn deliver(internet: &mut Internet, now: Mono, host: usize, to: SocketAddr) -> Option<SocketAddr> {
+        let (owner, from) = internet.send(now, host, to)?;
+        internet.accepts(now, owner, from, to).then_some(from)
+    }
+
+    #[test]
+    fn a_nat_admits_only_responses_and_forgets_its_mappings() {
+        for nat in [Nat::Cone, Nat::Symmetric] {
+            let mut internet = Internet::new(3);
+            internet.set_nat(0, nat);
+            let [private, one, other] = [0, 1, 2].map(|host| internet.local_address(host));
+            assert_eq!(deliver(&mut internet, Mono(0), 1, private), None);
+            let mapped = deliver(&mut internet, Mono(0), 0, one).unwrap();
+            assert!(deliver(&mut internet, Mono(0), 1, mapped).is_some());
+            assert_eq!(deliver(&mut internet, Mono(0), 2, mapped), None);
+            assert_eq!(deliver(&mut internet, Mono(0), 0, other) == Some(mapped), nat == Nat::Cone);
+            assert_eq!(deliver(&mut internet, Mono(0) + MAPPING_TTL, 1, mapped), None);
+        }
+    }
+
+    #[test]
+    fn an_old_address_reaches_nobody() {
+        let mut internet = Internet::new(2);
+        let old = internet.local_address(1);
+        internet.change_address(1);
+        let new = internet.local_address(1);
+        assert_eq!(deliver(&mut internet, Mono(0), 0, old), None);
+        assert!(deliver(&mut internet, Mono(0), 0, new).is_some());
+    }
+}

@@ -1,0 +1,230 @@
+//! Runs the production path selection, [`Paths`], on every host of a scenario with a `[paths]` table.
+//!
+//! Hosts then exchange UDP packets over an [internet] with NAT and firewalls. A small model of
+//! [QUIC](connection) carries the node's traffic, and the [driver] passes each packet through `Paths`, as the
+//! production driver does. TCP tunnels are not modelled.
+
+mod connection;
+mod dial;
+mod driver;
+mod graph;
+mod internet;
+
+pub(crate) use driver::Udp;
+
+use crate::cluster::{Cluster, luck};
+use crate::schedule::PathsPlan;
+use connection::Connection;
+use dial::Dial;
+use graph::Graph;
+use internet::{Internet, Nat};
+use orbweave_core::node_info::NodeInfo;
+use orbweave_core::summary::Summary;
+use orbweave_model::Mono;
+use orbweave_paths::{Config, PathKind, Paths};
+use orbweave_state::record::RecordKind;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+
+/// The rate that a host relays for each neighbour: 100 Mbit/s.
+const RELAY_BYTES_PER_S: u64 = 12_500_000;
+
+/// The network of a run with paths, and each host's end of it.
+pub(crate) struct PathNetwork {
+    is_enabled: bool,
+    internet: Internet,
+    no_relay: BTreeSet<usize>,
+    /// `None` while a host is off.
+    endpoints: Vec<Option<Endpoint>>,
+    /// The addresses of its peers that each host knows. They survive a restart, as its records do.
+    known: Vec<BTreeMap<usize, Vec<SocketAddr>>>,
+    /// The `--peer` flags of each host: together they span the network.
+    seeds: Vec<Vec<usize>>,
+    graph: Graph,
+    dials: u64,
+    /// How often each kind of path and fault occurred.
+    pub coverage: BTreeMap<&'static str, u64>,
+}
+
+/// The transport of one process.
+struct Endpoint {
+    paths: Paths,
+    connections: BTreeMap<usize, Connection>,
+    dials: BTreeMap<usize, Dial>,
+    /// The timer that counts; others are stale.
+    armed: Option<Mono>,
+}
+
+impl Cluster {
+    /// Switches path selection on. All hosts must be off.
+    pub(crate) fn use_paths(&mut self, plan: &PathsPlan) {
+        let hosts = |names: &[String]| names.iter().filter_map(|n| self.host_named(n)).collect::<Vec<_>>();
+        let mut internet = Internet::new(self.hosts.len());
+        hosts(&plan.symmetric_nat).into_iter().for_each(|i| internet.set_nat(i, Nat::Symmetric));
+        hosts(&plan.cone_nat).into_iter().for_each(|i| internet.set_nat(i, Nat::Cone));
+        for chain in plan.chains.iter().map(|chain| hosts(chain)) {
+            for (k, host) in chain.iter().enumerate() {
+                internet.separate(&[*host], chain.get(k + 2..).unwrap_or_default());
+            }
+        }
+        plan.apart.iter().for_each(|(one, other)| internet.separate(&hosts(one), &hosts(other)));
+        self.paths = Some(Box::new(PathNetwork {
+            is_enabled: !plan.disabled,
+            seeds: graph::spanning_seeds(&internet, &self.hosts),
+            internet,
+            no_relay: hosts(&plan.no_relay).into_iter().collect(),
+            endpoints: self.hosts.iter().map(|_| None).collect(),
+            known: vec![BTreeMap::new(); self.hosts.len()],
+            graph: Graph::default(),
+            dials: 0,
+            coverage: BTreeMap::new(),
+        }));
+    }
+
+    /// Creates the transport of a process that starts.
+    pub(crate) fn open_endpoint(&mut self, i: usize) {
+        let Some(network) = &mut self.paths else { return };
+        let host = &self.hosts[i];
+        let mut paths = Paths::new(Config {
+            key: host.key.clone(),
+            boot: u64::from(host.life),
+            seed: self.dice.child(luck::PATHS).child(i as u64).child(host.life.into()).seed(),
+            relay_bytes_per_s: (!network.no_relay.contains(&i)).then_some(RELAY_BYTES_PER_S),
+        });
+        paths.set_own_addresses(&[network.internet.local_address(i)]);
+        network.endpoints[i] =
+            Some(Endpoint { paths, connections: BTreeMap::new(), dials: BTreeMap::new(), armed: None });
+    }
+
+    pub(crate) fn close_endpoint(&mut self, i: usize) {
+        if let Some(network) = &mut self.paths {
+            network.endpoints[i] = None;
+        }
+    }
+
+    /// Passes a host the current addresses of its `--peer` flags.
+    pub(crate) fn introduce_seeds(&mut self, i: usize) {
+        for seed in self.paths.as_ref().map(|network| network.seeds[i].clone()).unwrap_or_default() {
+            self.introduce(i, seed);
+        }
+    }
+
+    /// The address of a host's interface, if paths are simulated.
+    pub(crate) fn local_address(&self, i: usize) -> Option<SocketAddr> {
+        Some(self.paths.as_ref()?.internet.local_address(i))
+    }
+
+    /// Whether two hosts can open a TCP connection, as gossip does. Always, unless paths are simulated.
+    pub(crate) fn is_adjacent(&self, a: usize, b: usize) -> bool {
+        self.paths.as_ref().is_none_or(|network| {
+            let is_on = |i: usize| network.endpoints[i].is_some();
+            is_on(a) && is_on(b) && network.internet.is_adjacent(a, b)
+        })
+    }
+
+    /// The path that a host has chosen to another, if paths are simulated and it has a link or hears it.
+    #[doc(hidden)]
+    pub fn path(&self, from: usize, to: usize) -> Option<PathKind> {
+        let endpoint = self.paths.as_ref()?.endpoints[from].as_ref()?;
+        Some(endpoint.paths.path_of(self.time, self.hosts[to].id)?.path)
+    }
+
+    /// Whether a bulk transfer gets through between two hosts now.
+    pub(crate) fn carries(&self, a: usize, b: usize) -> bool {
+        match &self.paths {
+            None => self.links.passes(self.time, a as u32, b as u32),
+            Some(_) => self.connected(a, b) && self.path(a, b).is_some_and(|path| path != PathKind::None),
+        }
+    }
+
+    /// The host that is the first relay of the most links.
+    #[doc(hidden)]
+    pub fn busiest_relay(&self) -> Option<usize> {
+        let mut users: BTreeMap<usize, usize> = BTreeMap::new();
+        for endpoint in self.paths.as_ref()?.endpoints.iter().flatten() {
+            for report in endpoint.paths.report(self.time) {
+                if let PathKind::Relayed { via, .. } = report.path {
+                    *users.entry(self.host_of(&via)?).or_default() += 1;
+                }
+            }
+        }
+        users.into_iter().filter(|(i, _)| self.hosts[*i].is_up()).max_by_key(|(_, n)| *n).map(|(i, _)| i)
+    }
+
+    /// Gives a host, or its NAT, another IP address.
+    #[doc(hidden)]
+    pub fn change_address(&mut self, i: usize) {
+        let Some(network) = &mut self.paths else { return };
+        let before = network.internet.local_address(i);
+        network.internet.change_address(i);
+        network.count("address-change");
+        self.follow_interface(i, before);
+    }
+
+    /// After healing, removes every NAT and firewall if some hosts could not link otherwise.
+    pub(crate) fn heal_paths(&mut self) {
+        if self.paths.is_some() && !self.could_link_all() {
+            for i in 0..self.hosts.len() {
+                let Some(network) = &mut self.paths else { return };
+                let before = network.internet.local_address(i);
+                network.internet.open(i);
+                self.follow_interface(i, before);
+            }
+            self.count_path_event("opened-after-healing");
+        }
+        (0..self.hosts.len()).for_each(|i| self.introduce_seeds(i));
+    }
+
+    /// Notifies a host if the address of its interface changed.
+    fn follow_interface(&mut self, i: usize, before: SocketAddr) {
+        self.disturb();
+        self.review_graph_soon();
+        let (now, Some(local)) = (self.time, self.local_address(i).filter(|local| *local != before)) else {
+            return;
+        };
+        if let Some(endpoint) = self.endpoint(i) {
+            endpoint.paths.set_own_addresses(&[local]);
+            endpoint.paths.handle_network_change(now);
+            self.publish_addresses(i);
+            self.arm_endpoint(i);
+        }
+    }
+
+    /// Passes the addresses in a node record or summary that a host stores to its path selection.
+    pub(crate) fn note_addresses(&mut self, i: usize, envelope: &[u8]) {
+        let Some(record) = self.paths.as_ref().and_then(|_| self.read(envelope)) else { return };
+        let addresses = match record.id().kind {
+            RecordKind::NODE => NodeInfo::decode(record.body()).ok().map(|info| info.socket_addresses()),
+            RecordKind::SUMMARY => Summary::decode(record.body()).ok().map(|s| s.socket_addresses()),
+            _ => None,
+        };
+        if let Some((peer, addresses)) = self.host_of(&record.id().author.into()).zip(addresses) {
+            self.set_known_addresses(i, peer, addresses);
+        }
+    }
+
+    fn set_known_addresses(&mut self, i: usize, peer: usize, addresses: Vec<SocketAddr>) {
+        let Some(network) = &mut self.paths else { return };
+        if let Some(endpoint) = &mut network.endpoints[i] {
+            endpoint.paths.set_peer_addresses(self.time, self.hosts[peer].id, &addresses);
+        }
+        network.known[i].insert(peer, addresses);
+        self.arm_endpoint(i);
+    }
+
+    pub(crate) fn count_path_event(&mut self, name: &'static str) {
+        if let Some(network) = &mut self.paths {
+            network.count(name);
+        }
+    }
+
+    fn endpoint(&mut self, i: usize) -> Option<&mut Endpoint> {
+        self.paths.as_mut()?.endpoints[i].as_mut()
+    }
+}
+
+impl PathNetwork {
+    fn count(&mut self, name: &'static str) {
+        *self.coverage.entry(name).or_default() += 1;
+    }
+}

@@ -1,0 +1,115 @@
+//! Draws a network on which not every host reaches every other, with relay crashes and address changes.
+
+use super::luck;
+use crate::dice::Dice;
+use crate::schedule::{FaultOptions, Medium, PathAction, PathEvent, PathsPlan, Scenario, Schedule};
+use std::time::Duration;
+
+/// The longest chain: its ends are five relays apart.
+const CHAIN_MAX: u64 = 7;
+/// The mean time between two path faults.
+const FAULT_EVERY: Duration = Duration::from_secs(50);
+
+impl Scenario {
+    /// Draws a run with paths. Every shape of network leaves the link graph connected while all hosts are up.
+    pub fn draw(seed: u64, nodes: u32, options: &FaultOptions) -> Self {
+        let options = without_unrelated_faults(options);
+        let mut schedule = Schedule::draw_with_messages(seed, nodes, &options);
+        let mut dice = Dice::new(seed).child(luck::PATHS);
+        if dice.chance(500_000) {
+            (schedule.links.between, schedule.links.between_ms) = (Medium::Wan, dice.between(5, 60));
+        }
+        let mut plan = PathsPlan::default();
+        let mut zones: Vec<&str> = schedule.hosts.iter().map(|host| host.zone.as_str()).collect();
+        zones.sort_unstable();
+        zones.dedup();
+        for zone in zones {
+            let hosts = schedule.hosts.iter().filter(|host| host.zone == zone);
+            let mut names: Vec<String> = hosts.map(|host| host.name.clone()).collect();
+            dice.shuffle(&mut names);
+            shape(&mut dice, &names, &mut plan);
+        }
+        let names = schedule.host_names();
+        if dice.chance(400_000) {
+            plan.no_relay = names.iter().filter(|_| dice.chance(300_000)).cloned().collect();
+        }
+        plan.events = faults(&mut dice, &names, &options);
+        Self { schedule, paths: Some(plan) }
+    }
+}
+
+/// Keeps the faults of processes and links. The others cause surplus replicas of their own, or hide them.
+fn without_unrelated_faults(options: &FaultOptions) -> FaultOptions {
+    FaultOptions {
+        // Most of a run is to be judged, and each real split is followed by a settling time.
+        every_ms: (options.every_ms.0 * 4, options.every_ms.1 * 4),
+        lost_writes: 0,
+        lost_disk: 0,
+        slow_disk: 0,
+        full_disk: 0,
+        clock_jump: 0,
+        epoch: 0,
+        swizzle: 0,
+        weather: 0,
+        stranger: 0,
+        liar: 0,
+        previous_version: false,
+        revoke_node: 0,
+        ..options.clone()
+    }
+}
+
+/// Adds the obstacles within one zone.
+fn shape(dice: &mut Dice, names: &[String], plan: &mut PathsPlan) {
+    let count = names.len() as u64;
+    if count < 3 {
+        return;
+    }
+    match dice.below(5) {
+        // A few public hosts, the rest behind NAT.
+        0 | 1 => {
+            let public = dice.between(1, (count / 3).clamp(2, 4)) as usize;
+            for name in &names[public..] {
+                let nat = if dice.chance(700_000) { &mut plan.symmetric_nat } else { &mut plan.cone_nat };
+                nat.push(name.clone());
+            }
+        }
+        // Broken pairs. Neighbours in `names` always reach each other.
+        2 => {
+            for _ in 0..dice.between(1, count * 2) {
+                let one = dice.below(count - 2);
+                let other = dice.between(one + 2, count - 1);
+                plan.apart.push((vec![names[one as usize].clone()], vec![names[other as usize].clone()]));
+            }
+        }
+        // A chain of groups: each reaches only the groups next to it.
+        3 => {
+            let length = dice.between(3, CHAIN_MAX.min(count)) as usize;
+            let group = |k: usize| names.iter().skip(k).step_by(length).cloned();
+            for k in 0..length - 2 {
+                plan.apart.push((group(k).collect(), (k + 2..length).flat_map(group).collect()));
+            }
+        }
+        // Two islands, joined by one or two members.
+        _ => {
+            let bridges = dice.between(1, (count - 2).min(2)) as usize;
+            let (one, other) =
+                names[bridges..].split_at(dice.between(1, count - bridges as u64 - 1) as usize);
+            plan.apart.push((one.to_vec(), other.to_vec()));
+        }
+    }
+}
+
+fn faults(dice: &mut Dice, names: &[String], options: &FaultOptions) -> Vec<PathEvent> {
+    let (mut events, mut at_ms, end_ms) = (Vec::new(), options.quiet_s * 1_000, options.faults_s * 1_000);
+    loop {
+        at_ms += dice.exponential(FAULT_EVERY).as_millis() as u64 + 1;
+        let Some(name) = dice.pick(names).filter(|_| at_ms < end_ms) else { return events };
+        let action = if dice.chance(400_000) {
+            PathAction::CrashRelay { back_after_ms: dice.between(500, 40_000).min(end_ms - at_ms) }
+        } else {
+            PathAction::ChangeAddress(name.clone())
+        };
+        events.push(PathEvent { at_ms, action });
+    }
+}

@@ -1,0 +1,182 @@
+//! The `[paths]` table of a scenario: a network on which not every host reaches every other.
+//!
+//! [`Schedule`] is a released type that cannot gain a field, so [`Scenario`] holds both.
+
+use super::{Action, ScenarioError, Schedule, TIME_MAX_S};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+/// Hosts of a scenario with paths. The link graph is checked in cubic time.
+const HOSTS_MAX: usize = 200;
+
+/// A whole scenario file.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Scenario {
+    /// Everything but `[paths]`.
+    pub schedule: Schedule,
+    /// Without it, hosts are linked directly and run no path selection.
+    pub paths: Option<PathsPlan>,
+}
+
+/// NAT, firewalls and relays. They stay after healing, unless they keep hosts from linking.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
+pub struct PathsPlan {
+    /// Runs the same network without probes or relays, to show what they prevent.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub disabled: bool,
+    /// Hosts behind a NAT that uses another port for each destination: they can only dial out.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub symmetric_nat: Vec<String>,
+    /// Hosts behind a NAT that preserves the port: two of them can punch a hole.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub cone_nat: Vec<String>,
+    /// Hosts that forward probes but no data.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub no_relay: Vec<String>,
+    /// Within each list a host reaches only its two neighbours.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub chains: Vec<Vec<String>>,
+    /// Pairs of groups: no host of one reaches a host of the other.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub apart: Vec<(Vec<String>, Vec<String>)>,
+    /// Faults that exist only on such a network.
+    #[serde(rename = "event", skip_serializing_if = "Vec::is_empty")]
+    pub events: Vec<PathEvent>,
+}
+
+/// A fault and its time.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+pub struct PathEvent {
+    /// Milliseconds since the start.
+    pub at_ms: u64,
+    /// The fault.
+    #[serde(rename = "do")]
+    pub action: PathAction,
+}
+
+/// A fault of the network's paths.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case", rename_all_fields = "kebab-case")]
+pub enum PathAction {
+    /// A host gets another IP address. Behind NAT the router does, and the host is not notified.
+    ChangeAddress(String),
+    /// The host that relays the most links crashes, if there is one.
+    CrashRelay {
+        /// It restarts after this many milliseconds.
+        back_after_ms: u64,
+    },
+}
+
+/// The part of a file that belongs to `[paths]`.
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct PathsTable {
+    paths: Option<PathsPlan>,
+}
+
+impl Scenario {
+    /// Reads a scenario file. An error names the line and the field.
+    pub fn parse(text: &str) -> Result<Self, ScenarioError> {
+        let (paths_text, rest) = split_paths(text);
+        let schedule = Schedule::parse(&rest)?;
+        let PathsTable { paths } =
+            toml::from_str(&paths_text).map_err(|e| ScenarioError::Toml(e.to_string()))?;
+        if let Some(Err(why)) = paths.as_ref().map(|paths| paths.check(&schedule)) {
+            let line = paths_text.lines().position(|line| !line.is_empty()).unwrap_or(0) + 1;
+            return Err(ScenarioError::Field { line, field: "paths".into(), why });
+        }
+        Ok(Self { schedule, paths })
+    }
+
+    /// The scenario file.
+    pub fn to_toml(&self) -> String {
+        let schedule = self.schedule.to_toml();
+        if self.paths.is_none() {
+            return schedule;
+        }
+        let paths = toml::to_string(&PathsTable { paths: self.paths.clone() });
+        format!("{schedule}\n{}", paths.unwrap_or_else(|error| format!("# {error}\n")))
+    }
+}
+
+impl PathsPlan {
+    /// When the last event is over, in milliseconds.
+    pub(crate) fn end_ms(&self) -> u64 {
+        let end = |event: &PathEvent| match event.action {
+            PathAction::ChangeAddress(_) => event.at_ms,
+            PathAction::CrashRelay { back_after_ms } => event.at_ms.saturating_add(back_after_ms),
+        };
+        self.events.iter().map(end).max().unwrap_or(0)
+    }
+
+    /// Forgets the hosts that a shrunk schedule no longer has.
+    pub fn retain_hosts_of(&mut self, schedule: &Schedule) {
+        let names = schedule.host_names();
+        let sides = self.apart.iter_mut().flat_map(|(one, other)| [one, other]);
+        let lists = [&mut self.symmetric_nat, &mut self.cone_nat, &mut self.no_relay];
+        for list in lists.into_iter().chain(&mut self.chains).chain(sides) {
+            list.retain(|name| names.contains(name));
+        }
+        self.events
+            .retain(|e| !matches!(&e.action, PathAction::ChangeAddress(name) if !names.contains(name)));
+    }
+
+    fn hosts(&self) -> impl Iterator<Item = &String> {
+        let sides = self.apart.iter().flat_map(|(one, other)| [one, other]);
+        let lists = [&self.symmetric_nat, &self.cone_nat, &self.no_relay];
+        let moved = self.events.iter().filter_map(|event| match &event.action {
+            PathAction::ChangeAddress(name) => Some(name),
+            PathAction::CrashRelay { .. } => None,
+        });
+        lists.into_iter().chain(&self.chains).chain(sides).flatten().chain(moved)
+    }
+
+    /// Checks that the plan fits a schedule.
+    pub fn check(&self, schedule: &Schedule) -> Result<(), String> {
+        let names: BTreeSet<String> = schedule.host_names().into_iter().collect();
+        if names.len() > HOSTS_MAX {
+            return Err(format!("{} hosts; paths are simulated for at most {HOSTS_MAX}", names.len()));
+        }
+        if let Some(unknown) = self.hosts().find(|name| !names.contains(*name)) {
+            return Err(format!("there is no host {unknown:?}"));
+        }
+        if let Some(both) = self.cone_nat.iter().find(|name| self.symmetric_nat.contains(name)) {
+            return Err(format!("{both:?} is in both cone-nat and symmetric-nat; remove one"));
+        }
+        if self.end_ms() > TIME_MAX_S * 1_000 {
+            return Err(format!("an event ends later than {TIME_MAX_S} s"));
+        }
+        let hosts = || schedule.hosts.iter();
+        let unsupported = [
+            ("[sky]", schedule.sky.is_some()),
+            ("islands", hosts().any(|group| group.island > 0 || group.islands > 1)),
+            ("previous-version", hosts().any(|group| group.previous_version)),
+            ("clone", schedule.events.iter().any(|event| matches!(event.action, Action::Clone { .. }))),
+        ];
+        match unsupported.into_iter().find(|(_, is_used)| *is_used) {
+            Some((name, _)) => {
+                Err(format!("paths are not simulated together with {name}; remove one of them"))
+            }
+            None => Ok(()),
+        }
+    }
+}
+
+/// Splits a file into the `[paths]` tables and the rest. Blank lines stand in for the other part, so that
+/// errors name the right line.
+fn split_paths(text: &str) -> (String, String) {
+    let (mut paths, mut rest, mut is_paths) = (String::new(), String::new(), false);
+    for line in text.lines() {
+        let header = line.trim_start().strip_prefix('[').map(|name| name.trim_start_matches(['[', ' ']));
+        // Lines of a nested array start with a bracket too, but never continue with a letter.
+        if let Some(name) = header.filter(|name| name.starts_with(|c: char| c.is_ascii_alphabetic())) {
+            is_paths = name.split(['.', ']', ' ']).next() == Some("paths");
+        }
+        if is_paths { &mut paths } else { &mut rest }.push_str(line);
+        paths.push('\n');
+        rest.push('\n');
+    }
+    (paths, rest)
+}
