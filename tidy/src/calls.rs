@@ -10,6 +10,7 @@ pub const SANS_IO: &[&str] = &[
     "mesh/contact",
     "mesh/state",
     "mesh/links",
+    "mesh/paths",
     "scheduler",
     "node/core",
     "simnet",

@@ -1,16 +1,20 @@
 //! libp2p in a task of its own: it finds peers and spreads gossip, and carries no bulk.
 //!
 //! Its allow-list holds exactly the peers that are linked over quinn, so nobody speaks to
-//! it before admission. Whoever dialled the link also dials libp2p, at the same port.
+//! it before admission. Whoever dialled the link also dials libp2p, at the same port. A peer that
+//! libp2p does not reach gets this node's gossip over its link.
 
 mod behaviour;
 mod routing;
 
 use crate::counters::{Counts, count};
 use crate::limit::{
-    DISCOVERY_COMMANDS_MAX, FOUND_AGAIN, FOUND_MAX, GOSSIP_BYTES_MAX, PUBLISH_QUEUE_MAX, SHUTDOWN_GRACE,
+    DISCOVERY_COMMANDS_MAX, FOUND_AGAIN, FOUND_MAX, GOSSIP_BYTES_MAX, PUBLISH_QUEUE_MAX, PUSH_DEADLINE,
+    SHUTDOWN_GRACE,
 };
+use crate::link::Link;
 use crate::peer_id::{address_of, keypair, multiaddr_of, node_of_peer, peer_of_node};
+use crate::stream::PUSH_KIND;
 use crate::{NetConfig, NetError, NetEvent, PeerAddress};
 use behaviour::{Behaviour, BehaviourEvent, Names};
 use bytes::Bytes;
@@ -25,9 +29,10 @@ use orbweave_model::limit::ADDRESSES_MAX;
 use routing::RoutingEvent;
 use std::collections::BTreeMap;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::net::TcpStream;
 use tokio::sync::{Mutex, mpsc};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, MissedTickBehavior, interval};
@@ -46,7 +51,8 @@ const WALK_FIRST: Duration = Duration::from_secs(5);
 const WALK_MAX: Duration = Duration::from_secs(300);
 
 enum Command {
-    Admit { node: NodeId, address: SocketAddr, dial: bool },
+    Admit { link: Arc<Link>, takes_pushes: bool },
+    Reconnect { node: NodeId, address: Option<SocketAddr> },
     Withdraw { node: NodeId },
 }
 
@@ -60,8 +66,13 @@ pub(crate) struct Handle {
 
 impl Handle {
     /// Lets a peer in that was admitted on its link.
-    pub(crate) async fn admit(&self, node: NodeId, address: SocketAddr, dial: bool) {
-        let _ = self.commands.send(Command::Admit { node, address, dial }).await;
+    pub(crate) async fn admit(&self, link: Arc<Link>, takes_pushes: bool) {
+        let _ = self.commands.send(Command::Admit { link, takes_pushes }).await;
+    }
+
+    /// The link to a peer changed its path. The TCP connection beside it may be dead without knowing.
+    pub(crate) fn reconnect(&self, node: NodeId, address: Option<SocketAddr>) {
+        let _ = self.commands.try_send(Command::Reconnect { node, address });
     }
 
     /// Turns a peer out whose link is gone.
@@ -86,7 +97,10 @@ impl Handle {
 /// An admitted peer, and when to dial it next if libp2p is not connected to it.
 struct Wanted {
     peer: PeerId,
-    address: SocketAddr,
+    /// `None` while the link is relayed or tunnelled.
+    address: Option<SocketAddr>,
+    /// Its link, if it takes gossip that way.
+    push_link: Option<Arc<Link>>,
     pause: Duration,
     next: Instant,
 }
@@ -106,23 +120,25 @@ pub(crate) struct Discovery {
 }
 
 impl Discovery {
-    /// Listens on TCP at `address`, which quinn holds on UDP.
+    /// Listens on TCP at `address`, which quinn holds on UDP. TLS connections there go to `tunnels`.
     pub(crate) fn new(
         config: &NetConfig,
         address: SocketAddr,
-        events: mpsc::Sender<NetEvent>,
+        (events, tunnels): (mpsc::Sender<NetEvent>, mpsc::Sender<TcpStream>),
         counts: Arc<Counts>,
         stop: CancellationToken,
     ) -> Result<Self, NetError> {
         let names = Names::of(&config.mesh, &config.zone);
         let key = keypair(&config.secret).map_err(NetError::Discovery)?;
-        let mut swarm = behaviour::swarm(&key, &names, Arc::clone(&counts), config.mdns, config.gossip)
-            .map_err(NetError::Discovery)?;
-        swarm.listen_on(multiaddr_of(address)).map_err(|error| NetError::Listen {
-            address,
-            transport: "tcp",
-            source: reason(&error),
-        })?;
+        let mut swarm =
+            behaviour::swarm(&key, &names, Arc::clone(&counts), tunnels, config.mdns, config.gossip)
+                .map_err(NetError::Discovery)?;
+        // libp2p's IPv6 sockets take no IPv4.
+        let ipv4 = SocketAddr::from((Ipv4Addr::UNSPECIFIED, address.port()));
+        for address in [address].into_iter().chain((address.ip() == Ipv6Addr::UNSPECIFIED).then_some(ipv4)) {
+            let failed = |error| NetError::Listen { address, transport: "tcp", source: reason(&error) };
+            swarm.listen_on(multiaddr_of(address)).map_err(failed)?;
+        }
         Ok(Self {
             swarm,
             topic: names.topic,
@@ -162,18 +178,30 @@ impl Discovery {
 
     fn handle_command(&mut self, command: Command) {
         match command {
-            Command::Admit { node, address, dial } => {
+            Command::Admit { link, takes_pushes } => {
+                let (node, address, dial) = (link.peer, link.address, link.dialled_here());
                 let Some(peer) = peer_of_node(&node) else { return };
                 let behaviour = self.swarm.behaviour_mut();
                 behaviour.allowed.allow_peer(peer);
-                behaviour.routing.kad.add_address(&peer, multiaddr_of(address));
+                if let Some(address) = address {
+                    behaviour.routing.kad.add_address(&peer, multiaddr_of(address));
+                }
                 let wait = if dial { Duration::ZERO } else { ACCEPTOR_DIALS_AFTER };
                 let next = Instant::now() + wait;
-                self.wanted.insert(node, Wanted { peer, address, pause: REDIAL_FIRST, next });
+                let push_link = takes_pushes.then_some(link);
+                self.wanted.insert(node, Wanted { peer, address, push_link, pause: REDIAL_FIRST, next });
                 // A new neighbour knows others: ask soon, and then ever more rarely.
                 self.walk_pause = WALK_FIRST;
                 self.walk_next = self.walk_next.min(Instant::now() + WALK_FIRST);
                 self.dial_wanted();
+            }
+            Command::Reconnect { node, address } => {
+                if let Some(wanted) = self.wanted.get_mut(&node) {
+                    (wanted.address, wanted.pause) = (address, REDIAL_FIRST);
+                    wanted.next = Instant::now() + REDIAL_FIRST;
+                    // An error says that it was not connected.
+                    let _ = self.swarm.disconnect_peer_id(wanted.peer);
+                }
             }
             Command::Withdraw { node } => {
                 if let Some(wanted) = self.wanted.remove(&node) {
@@ -187,11 +215,32 @@ impl Discovery {
 
     fn handle_publish(&mut self, bytes: Bytes) {
         let topic = self.topic.hash();
+        if self.swarm.behaviour().gossip.is_enabled() {
+            let unconnected = self.wanted.values().filter(|wanted| !self.swarm.is_connected(&wanted.peer));
+            unconnected
+                .filter_map(|wanted| wanted.push_link.as_ref())
+                .for_each(|link| self.push(link, &bytes));
+        }
         if let Some(gossip) = self.swarm.behaviour_mut().gossip.as_mut()
             && let Err(error) = gossip.publish(topic, Vec::from(bytes))
         {
             debug!(%error, "gossip was not published");
         }
+    }
+
+    fn push(&self, link: &Link, bytes: &Bytes) {
+        let Ok(permit) = Arc::clone(&link.pushes).try_acquire_owned() else {
+            return count(&self.counts.gossip_dropped);
+        };
+        let (connection, mut chunks) =
+            (link.connection.clone(), [Bytes::from_static(&[PUSH_KIND]), bytes.clone()]);
+        tokio::spawn(tokio::time::timeout(PUSH_DEADLINE, async move {
+            let _permit = permit;
+            let (mut send, _) = connection.open_bi().await.ok()?;
+            send.write_all_chunks(&mut chunks).await.ok()?;
+            send.finish().ok()?;
+            send.stopped().await.ok()
+        }));
     }
 
     fn handle_tick(&mut self) {
@@ -210,13 +259,14 @@ impl Discovery {
     fn dial_wanted(&mut self) {
         let now = Instant::now();
         for wanted in self.wanted.values_mut() {
+            let Some(address) = wanted.address else { continue };
             if now < wanted.next || self.swarm.is_connected(&wanted.peer) {
                 continue;
             }
             wanted.next = now + wanted.pause;
             wanted.pause = (wanted.pause * 2).min(REDIAL_MAX);
             let options = DialOpts::peer_id(wanted.peer)
-                .addresses(vec![multiaddr_of(wanted.address)])
+                .addresses(vec![multiaddr_of(address)])
                 .allocate_new_port()
                 .build();
             if let Err(error) = self.swarm.dial(options) {
@@ -265,7 +315,7 @@ impl Discovery {
             return;
         }
         let Some(linked) = node_of_peer(&peer).and_then(|node| self.wanted.get(&node)) else { return };
-        let near = linked.address.ip().is_loopback();
+        let near = linked.address.is_some_and(|address| address.ip().is_loopback());
         let useful: Vec<Multiaddr> = info
             .listen_addrs
             .iter()

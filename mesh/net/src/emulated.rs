@@ -4,14 +4,15 @@
 //! Each node emulates what it sends, so that two of them make both directions of a link. What happens
 //! to a packet is decided by [`Outbound`]; here are its clock, its socket and its timer.
 
+use crate::socket::canonical;
 use bytes::Bytes;
 use orbweave_links::{Member, Outbound, Plan, mono_of};
 use orbweave_model::{Mono, NodeId, Wall};
 use quinn::udp::{EcnCodepoint, RecvMeta, Transmit};
-use quinn::{AsyncTimer, AsyncUdpSocket, TokioRuntime, UdpPoller};
-use std::future::{Future, poll_fn};
+use quinn::{AsyncUdpSocket, UdpPoller};
+use std::future::poll_fn;
 use std::io::{self, IoSliceMut};
-use std::net::{IpAddr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
@@ -95,7 +96,7 @@ impl EmulatedLinks {
                 ecn: transmit.ecn,
                 bytes: Bytes::copy_from_slice(bytes),
             };
-            outbound.send(now, packet.to, u32::try_from(bytes.len()).unwrap_or(u32::MAX), packet);
+            outbound.send(now, canonical(packet.to), u32::try_from(bytes.len()).unwrap_or(u32::MAX), packet);
         }
         self.shared.sent.notify_one();
     }
@@ -143,28 +144,12 @@ async fn put(socket: &dyn AsyncUdpSocket, poller: &mut Pin<Box<dyn UdpPoller>>, 
     }
 }
 
-/// quinn's runtime on tokio, with emulated links under its socket.
-#[derive(Debug)]
-pub(crate) struct EmulatedRuntime(pub(crate) EmulatedLinks);
-
-impl quinn::Runtime for EmulatedRuntime {
-    fn new_timer(&self, at: Instant) -> Pin<Box<dyn AsyncTimer>> {
-        TokioRuntime.new_timer(at)
-    }
-
-    fn spawn(&self, future: Pin<Box<dyn Future<Output = ()> + Send>>) {
-        TokioRuntime.spawn(future);
-    }
-
-    fn wrap_udp_socket(&self, socket: UdpSocket) -> io::Result<Arc<dyn AsyncUdpSocket>> {
-        let inner = TokioRuntime.wrap_udp_socket(socket)?;
+impl EmulatedLinks {
+    /// Puts the links beneath a socket.
+    pub(crate) fn wrap(&self, inner: Arc<dyn AsyncUdpSocket>) -> Arc<dyn AsyncUdpSocket> {
         let given_up = CancellationToken::new();
-        tokio::spawn(self.0.clone().carry(Arc::clone(&inner), given_up.clone()));
-        Ok(Arc::new(Socket { inner, links: self.0.clone(), _given_up: given_up.drop_guard() }))
-    }
-
-    fn now(&self) -> Instant {
-        TokioRuntime.now()
+        tokio::spawn(self.clone().carry(Arc::clone(&inner), given_up.clone()));
+        Arc::new(Socket { inner, links: self.clone(), _given_up: given_up.drop_guard() })
     }
 }
 

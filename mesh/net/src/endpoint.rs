@@ -2,18 +2,25 @@
 
 use crate::limit::{
     DATAGRAM_BUFFER_BYTES, DIAL_DEADLINE, DIAL_STAGGER, HANDSHAKES_MAX, KEEP_ALIVE, LINK_IDLE_TIMEOUT,
-    SEND_WINDOW_BYTES, STRANGER_WINDOW_BYTES, STREAM_WINDOW_BYTES,
+    PACKET_BYTES_MAX, STRANGER_WINDOW_BYTES,
 };
+use crate::socket::{Socket, bind_udp};
 use crate::tls::{Tls, server_name};
-use crate::{NetError, PeerAddress};
-use futures::StreamExt;
+use crate::traversal::Failure;
+use crate::{EmulatedLinks, NetError, PeerAddress, congestion};
 use futures::stream::FuturesUnordered;
+use futures::{StreamExt, TryFutureExt};
 use orbweave_model::limit::ADDRESSES_MAX;
+use orbweave_paths::{Paths, is_stand_in};
 use orbweave_trust::SecretKey;
 use quinn::crypto::{CryptoError, HmacKey};
-use quinn::{Connection, EndpointConfig, IdleTimeout, TransportConfig, VarInt};
+use quinn::{
+    Connection, EndpointConfig, IdleTimeout, MtuDiscoveryConfig, Runtime, TokioRuntime, TransportConfig,
+    VarInt,
+};
 use quinn_proto::HashedConnectionIdGenerator;
-use std::net::{SocketAddr, UdpSocket};
+use std::io;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::sync::Arc;
 use tokio::time::timeout;
 
@@ -25,35 +32,61 @@ pub(crate) fn random_u64() -> u64 {
     u64::from_be_bytes(bytes)
 }
 
-/// Binds the socket and sets both roles up.
+/// 256 random bits.
+pub(crate) fn random_seed() -> [u8; 32] {
+    let mut seed = [0; 32];
+    seed.chunks_exact_mut(8).for_each(|eight| eight.copy_from_slice(&random_u64().to_be_bytes()));
+    seed
+}
+
+/// Puts the path machine, and emulated links if there are any, on a UDP socket.
+pub(crate) fn socket(
+    udp: UdpSocket,
+    config: orbweave_paths::Config,
+    emulated: Option<&EmulatedLinks>,
+) -> io::Result<Arc<Socket>> {
+    let udp = TokioRuntime.wrap_udp_socket(udp)?;
+    let udp = emulated.map_or(Arc::clone(&udp), |links| links.wrap(udp));
+    Socket::new(udp, Paths::new(config))
+}
+
+/// An endpoint for both roles.
 pub(crate) fn server(
     secret: &SecretKey,
-    socket: UdpSocket,
-    address: SocketAddr,
-    runtime: Arc<dyn quinn::Runtime>,
+    tls: &Tls,
+    socket: &Arc<Socket>,
 ) -> Result<quinn::Endpoint, NetError> {
-    let tls = Tls::new(secret)?;
-    let mut server = quinn::ServerConfig::with_crypto(tls.server);
+    let mut server = quinn::ServerConfig::with_crypto(tls.server.clone());
     // A stranger may open no stream: the first one, the hello's, is ours.
     server.transport_config(Arc::new(transport(0)));
     server.max_incoming(2 * HANDSHAKES_MAX);
     server.incoming_buffer_size(64 * 1024);
     server.incoming_buffer_size_total(4 * 1024 * 1024);
-    let mut endpoint = quinn::Endpoint::new(endpoint_config(secret), Some(server), socket, runtime)
-        .map_err(|source| NetError::Listen { address, transport: "udp", source })?;
-    endpoint.set_default_client_config(client_config(tls.client));
-    Ok(endpoint)
+    endpoint(secret, tls, Some(server), socket)
 }
 
-/// An endpoint that only dials, for a stranger that joins.
-pub(crate) fn client(secret: &SecretKey, local: SocketAddr) -> Result<quinn::Endpoint, NetError> {
-    let tls = Tls::new(secret)?;
-    let mut endpoint = quinn::Endpoint::client(local).map_err(|source| NetError::Listen {
-        address: local,
-        transport: "udp",
-        source,
-    })?;
-    endpoint.set_default_client_config(client_config(tls.client));
+/// An endpoint that only dials, over IPv4 and IPv6, for a stranger.
+pub(crate) fn client(secret: &SecretKey, tls: &Tls) -> Result<(quinn::Endpoint, Arc<Socket>), NetError> {
+    let address = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
+    let config =
+        orbweave_paths::Config { key: secret.clone(), boot: 0, seed: random_seed(), relay_bytes_per_s: None };
+    let socket = bind_udp((Ipv6Addr::UNSPECIFIED, 0).into())
+        .or_else(|_| bind_udp(address))
+        .and_then(|udp| socket(udp, config, None))
+        .map_err(|source| NetError::Listen { address, transport: "udp", source })?;
+    Ok((endpoint(secret, tls, None, &socket)?, socket))
+}
+
+fn endpoint(
+    secret: &SecretKey,
+    tls: &Tls,
+    server: Option<quinn::ServerConfig>,
+    socket: &Arc<Socket>,
+) -> Result<quinn::Endpoint, NetError> {
+    let (config, runtime) = (endpoint_config(secret), Arc::new(TokioRuntime));
+    let mut endpoint = quinn::Endpoint::new_with_abstract_socket(config, server, socket.clone(), runtime)
+        .map_err(|source| NetError::Listen { address: socket.local(), transport: "udp", source })?;
+    endpoint.set_default_client_config(client_config(Arc::clone(&tls.client)));
     Ok(endpoint)
 }
 
@@ -66,12 +99,14 @@ fn client_config(tls: Arc<quinn::crypto::rustls::QuicClientConfig>) -> quinn::Cl
 
 fn transport(streams_at_first: u32) -> TransportConfig {
     let mut transport = TransportConfig::default();
+    congestion::configure(&mut transport);
+    let mut mtu_discovery = MtuDiscoveryConfig::default();
+    mtu_discovery.upper_bound(PACKET_BYTES_MAX);
     transport
+        .mtu_discovery_config(Some(mtu_discovery))
         .max_concurrent_bidi_streams(streams_at_first.into())
         .max_concurrent_uni_streams(0u32.into())
-        .stream_receive_window(STREAM_WINDOW_BYTES.into())
         .receive_window(STRANGER_WINDOW_BYTES.into())
-        .send_window(SEND_WINDOW_BYTES)
         .keep_alive_interval(Some(KEEP_ALIVE))
         .max_idle_timeout(Some(idle_timeout()))
         .datagram_receive_buffer_size(Some(DATAGRAM_BUFFER_BYTES))
@@ -93,6 +128,8 @@ fn endpoint_config(secret: &SecretKey) -> EndpointConfig {
     let mut key = [0; 8];
     key.copy_from_slice(&seed[..8]);
     let key = u64::from_be_bytes(key);
+    // Frames of the path machine begin with a byte in which this bit is clear.
+    config.grease_quic_bit(false);
     config.cid_generator(move || Box::new(HashedConnectionIdGenerator::from_key(key)));
     config
 }
@@ -119,7 +156,8 @@ impl HmacKey for ResetKey {
 /// Dials every address, each a little after the last, until one answers as the expected node.
 pub(crate) async fn connect(endpoint: &quinn::Endpoint, to: &PeerAddress) -> Result<Connection, NetError> {
     let name = server_name(&to.node);
-    let mut waiting = to.addresses.iter().copied().take(ADDRESSES_MAX);
+    let mut waiting =
+        to.addresses.iter().copied().filter(|address| !is_stand_in(*address)).take(2 * ADDRESSES_MAX);
     let mut attempts = FuturesUnordered::new();
     let mut tried = 0;
     let mut why = "no address is known".to_owned();
@@ -127,7 +165,8 @@ pub(crate) async fn connect(endpoint: &quinn::Endpoint, to: &PeerAddress) -> Res
     loop {
         if let Some(address) = next.take() {
             tried += 1;
-            attempts.push(connect_one(endpoint, address, &name));
+            attempts
+                .push(connect_one(endpoint, address, &name).map_err(move |why| format!("{address}: {why}")));
         }
         if attempts.is_empty() {
             return Err(NetError::Unreachable { peer: to.node, tried, why });
@@ -141,15 +180,13 @@ pub(crate) async fn connect(endpoint: &quinn::Endpoint, to: &PeerAddress) -> Res
     }
 }
 
-async fn connect_one(
+/// One handshake, with the node that `name` stands for.
+pub(crate) async fn connect_one(
     endpoint: &quinn::Endpoint,
     address: SocketAddr,
     name: &str,
-) -> Result<Connection, String> {
-    let connecting = endpoint.connect(address, name).map_err(|e| format!("{address}: {e}"))?;
-    match timeout(DIAL_DEADLINE, connecting).await {
-        Ok(Ok(connection)) => Ok(connection),
-        Ok(Err(error)) => Err(format!("{address}: {error}")),
-        Err(_) => Err(format!("{address}: no answer within {} s", DIAL_DEADLINE.as_secs())),
-    }
+) -> Result<Connection, Failure> {
+    let connecting = endpoint.connect(address, name).map_err(|error| Failure::Other(error.to_string()))?;
+    let connected = timeout(DIAL_DEADLINE, connecting).await.map_err(|_| Failure::Timeout)?;
+    connected.map_err(|error| Failure::Other(error.to_string()))
 }

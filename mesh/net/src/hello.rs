@@ -7,12 +7,15 @@
 //! connection with the reason.
 
 use crate::limit::{HELLO_BYTES_MAX, HELLO_DEADLINE, JOIN_DEADLINE, JOIN_REPLY_BYTES_MAX, REASON_BYTES_MAX};
+use crate::socket::canonical;
 use crate::{Gate, NetError, REFUSED_BY_PEER};
 use minicbor::{Decode, Encode};
-use orbweave_model::{NodeId, wire};
+use orbweave_model::{Hash, NodeId, wire};
+use orbweave_paths::is_stand_in;
 use quinn::{Connection, ConnectionError, VarInt};
 use std::future::Future;
 use std::net::SocketAddr;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::timeout;
 
 /// The version of this exchange; what nodes say to one another has its own, in the hello.
@@ -52,6 +55,8 @@ struct Greeting {
     #[n(3)]
     #[cbor(with = "minicbor::bytes")]
     hello: Vec<u8>,
+    #[n(4)]
+    features: Option<Features>,
 }
 
 #[derive(Encode, Decode)]
@@ -69,6 +74,11 @@ struct Answer {
     #[n(4)]
     #[cbor(with = "minicbor::bytes")]
     body: Vec<u8>,
+    #[n(5)]
+    features: Option<Features>,
+    /// Set by a joiner that wants to be connected to the issuer of its ticket.
+    #[n(6)]
+    introduction: Option<Introduction>,
 }
 
 #[derive(Encode, Decode)]
@@ -78,6 +88,37 @@ struct Verdict {
     #[n(0)]
     #[cbor(with = "minicbor::bytes")]
     body: Vec<u8>,
+    /// The issuer's reason, where it has no connection of its own to close.
+    #[n(1)]
+    refusal: Option<String>,
+}
+
+/// Sent by nodes that exchange path frames. Released nodes and nodes on scheduled links send none.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+#[cbor(map)]
+pub(crate) struct Features {
+    /// Whether the sender relays for members.
+    #[n(0)]
+    pub(crate) relays: bool,
+    /// A hash of its zone's name.
+    #[n(1)]
+    pub(crate) zone: u64,
+    /// Whether it takes gossip.
+    #[n(2)]
+    pub(crate) gossips: bool,
+    /// The receiver's UDP address as the sender sees it.
+    #[n(3)]
+    pub(crate) observed: Option<SocketAddr>,
+}
+
+/// A joiner's request to a member that is not the issuer of its ticket.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+#[cbor(map)]
+pub(crate) struct Introduction {
+    #[n(0)]
+    pub(crate) issuer: NodeId,
+    #[n(1)]
+    pub(crate) token_hash: Hash,
 }
 
 /// What this node says of itself in every exchange.
@@ -87,6 +128,34 @@ pub(crate) struct Me {
     pub(crate) boot: u64,
     /// Where this node listens, whatever port a translation shows.
     pub(crate) port: u16,
+    pub(crate) features: Option<Features>,
+}
+
+impl Me {
+    fn features_for(&self, connection: &Connection) -> Option<Features> {
+        self.features.map(|features| Features { observed: udp_address(connection), ..features })
+    }
+
+    fn greeting(&self, features: Option<Features>, gate: &dyn Gate) -> Greeting {
+        Greeting {
+            version: EXCHANGE_VERSION,
+            boot: self.boot,
+            port: self.port,
+            hello: gate.hello(),
+            features,
+        }
+    }
+}
+
+impl Answer {
+    fn of_joiner(body: Vec<u8>, introduction: Option<Introduction>) -> Self {
+        Self { version: EXCHANGE_VERSION, boot: 0, port: 0, joins: true, body, features: None, introduction }
+    }
+}
+
+/// The peer's UDP address, unless the handshake was relayed or tunnelled.
+pub(crate) fn udp_address(connection: &Connection) -> Option<SocketAddr> {
+    Some(canonical(connection.remote_address())).filter(|address| !is_stand_in(*address))
 }
 
 /// A peer that both sides admitted.
@@ -95,7 +164,9 @@ pub(crate) struct Admitted {
     pub(crate) peer: NodeId,
     pub(crate) boot: u64,
     /// Where the peer listens: where we reached it, or its address as we see it with the port that it says.
-    pub(crate) address: SocketAddr,
+    pub(crate) address: Option<SocketAddr>,
+    /// The peer's, if both sides have any.
+    pub(crate) features: Option<Features>,
 }
 
 /// What a connection that we accepted turned out to be.
@@ -104,16 +175,22 @@ pub(crate) enum Accepted {
     Link(Admitted, PendingVerdict),
     /// A stranger, which was answered.
     Joined,
+    /// A joiner that wants to be connected to its issuer.
+    Introduction(Introduction, PendingVerdict, quinn::RecvStream),
 }
 
 /// The acceptor's last word, given once the link is in place.
 pub(crate) struct PendingVerdict(quinn::SendStream);
 
 impl PendingVerdict {
-    pub(crate) async fn send(mut self) -> Result<(), NetError> {
-        write(&mut self.0, &Verdict { body: Vec::new() }).await?;
-        let _ = self.0.finish();
+    pub(crate) async fn send(self) -> Result<(), NetError> {
+        let _ = self.send_and_continue().await?.finish();
         Ok(())
+    }
+
+    pub(crate) async fn send_and_continue(mut self) -> Result<quinn::SendStream, NetError> {
+        write(&mut self.0, &Verdict { body: Vec::new(), refusal: None }).await?;
+        Ok(self.0)
     }
 }
 
@@ -126,22 +203,20 @@ pub(crate) async fn accept(
 ) -> Result<Accepted, NetError> {
     let exchange = async {
         let (mut send, mut recv) = connection.open_bi().await.map_err(closed)?;
-        let greeting =
-            Greeting { version: EXCHANGE_VERSION, boot: me.boot, port: me.port, hello: gate.hello() };
-        write(&mut send, &greeting).await?;
+        write(&mut send, &me.greeting(me.features_for(connection), gate)).await?;
         let answer: Answer =
             read(&mut recv, "an answer to a hello", HELLO_BYTES_MAX).await.map_err(|e| why(connection, e))?;
-        Ok::<_, NetError>((send, answer))
+        Ok::<_, NetError>((send, recv, answer))
     };
-    let (mut send, answer) = within(connection, HELLO_DEADLINE, exchange).await?;
+    let (mut send, recv, answer) = within(connection, HELLO_DEADLINE, exchange).await?;
+    if let Some(introduction) = answer.introduction {
+        return Ok(Accepted::Introduction(introduction, PendingVerdict(send), recv));
+    }
     if answer.joins {
-        let reply = match timeout(JOIN_DEADLINE, gate.join(peer, &answer.body)).await {
-            Ok(Ok(reply)) => reply,
-            Ok(Err(reason)) => return Err(refuse(connection, &reason)),
-            Err(_) => return Err(refuse(connection, "the issuer took too long to decide; try again")),
-        };
+        let reply =
+            decide_join(gate, peer, &answer.body).await.map_err(|reason| refuse(connection, &reason))?;
         let farewell = async {
-            write(&mut send, &Verdict { body: reply }).await?;
+            write(&mut send, &Verdict { body: reply, refusal: None }).await?;
             let _ = send.finish();
             // The joiner closes once it has the answer.
             connection.closed().await;
@@ -151,8 +226,30 @@ pub(crate) async fn accept(
         return Ok(Accepted::Joined);
     }
     gate.admit(peer, &answer.body).map_err(|reason| refuse(connection, &reason))?;
-    let address = SocketAddr::new(connection.remote_address().ip(), answer.port);
-    Ok(Accepted::Link(Admitted { peer, boot: answer.boot, address }, PendingVerdict(send)))
+    let address = udp_address(connection).map(|address| SocketAddr::new(address.ip(), answer.port));
+    let features = me.features.and(answer.features);
+    Ok(Accepted::Link(Admitted { peer, boot: answer.boot, address, features }, PendingVerdict(send)))
+}
+
+/// The issuer's side, for a joiner that a member introduced.
+pub(crate) async fn serve_introduced(
+    stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
+    joiner: NodeId,
+    me: Me,
+    gate: &dyn Gate,
+) -> Result<(), NetError> {
+    write(stream, &me.greeting(None, gate)).await?;
+    let answer: Answer = read(stream, "a join request", HELLO_BYTES_MAX).await?;
+    let verdict = match decide_join(gate, joiner, &answer.body).await {
+        Ok(body) => Verdict { body, refusal: None },
+        Err(reason) => Verdict { body: Vec::new(), refusal: Some(reason) },
+    };
+    write(stream, &verdict).await
+}
+
+async fn decide_join(gate: &dyn Gate, joiner: NodeId, request: &[u8]) -> Result<Vec<u8>, String> {
+    let decision = timeout(JOIN_DEADLINE, gate.join(joiner, request)).await;
+    decision.unwrap_or_else(|_| Err("the issuer took too long to decide; try again".to_owned()))
 }
 
 /// The dialler's side.
@@ -173,42 +270,65 @@ pub(crate) async fn dial(
             port: me.port,
             joins: false,
             body: gate.hello(),
+            features: me.features_for(connection),
+            introduction: None,
         };
         write(&mut send, &answer).await?;
         let _ = send.finish();
         let _: Verdict =
             read(&mut recv, "a verdict", HELLO_BYTES_MAX).await.map_err(|e| why(connection, e))?;
         // Reached there, whatever the peer believes its port to be.
-        Ok(Admitted { peer, boot: greeting.boot, address: connection.remote_address() })
+        let (address, features) = (udp_address(connection), me.features.and(greeting.features));
+        Ok(Admitted { peer, boot: greeting.boot, address, features })
     };
     within(connection, HELLO_DEADLINE, exchange).await
 }
 
-/// The stranger's side: checks the mesh, then asks.
-pub(crate) async fn join(
+/// The stream of the exchange, as a joiner uses it.
+pub(crate) type JoinStream = tokio::io::Join<quinn::RecvStream, quinn::SendStream>;
+
+/// A joiner's first step. Returns the acceptor's hello, and whether it can make introductions.
+pub(crate) async fn await_greeting(connection: &Connection) -> Result<(JoinStream, Vec<u8>, bool), NetError> {
+    let exchange = async {
+        let (send, mut recv) = connection.accept_bi().await.map_err(closed)?;
+        let greeting: Greeting =
+            read(&mut recv, "a hello", HELLO_BYTES_MAX).await.map_err(|e| why(connection, e))?;
+        Ok((tokio::io::join(recv, send), greeting.hello, greeting.features.is_some()))
+    };
+    within(connection, HELLO_DEADLINE, exchange).await
+}
+
+/// Asks a member for an introduction. From then on the stream leads to the issuer.
+pub(crate) async fn request_introduction(
     connection: &Connection,
-    mesh_check: impl FnOnce(&[u8]) -> Result<(), String>,
+    stream: &mut JoinStream,
+    introduction: Introduction,
+) -> Result<(), NetError> {
+    write(stream, &Answer::of_joiner(Vec::new(), Some(introduction))).await?;
+    let verdict = read::<Verdict>(stream, "a verdict", HELLO_BYTES_MAX).await;
+    verdict.map(drop).map_err(|e| why(connection, e))
+}
+
+/// Reads the hello of an issuer that was reached through a member.
+pub(crate) async fn read_greeting(stream: &mut (impl AsyncRead + Unpin)) -> Result<Vec<u8>, NetError> {
+    Ok(read::<Greeting>(stream, "a hello", HELLO_BYTES_MAX).await?.hello)
+}
+
+/// Sends a join request to the issuer, and returns its response.
+pub(crate) async fn request_join(
+    connection: &Connection,
+    stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     request: Vec<u8>,
 ) -> Result<Vec<u8>, NetError> {
     let exchange = async {
-        let (mut send, mut recv) = connection.accept_bi().await.map_err(closed)?;
-        let greeting: Greeting =
-            read(&mut recv, "a hello", HELLO_BYTES_MAX).await.map_err(|e| why(connection, e))?;
-        mesh_check(&greeting.hello).map_err(|reason| refuse(connection, &reason))?;
-        let answer = Answer { version: EXCHANGE_VERSION, boot: 0, port: 0, joins: true, body: request };
-        write(&mut send, &answer).await?;
-        let _ = send.finish();
-        Ok::<_, NetError>(recv)
-    };
-    let mut recv = within(connection, HELLO_DEADLINE, exchange).await?;
-    let verdict = async {
-        let verdict: Result<Verdict, _> =
-            read(&mut recv, "an answer to a join request", JOIN_REPLY_BYTES_MAX).await;
+        write(stream, &Answer::of_joiner(request, None)).await?;
+        let verdict = read::<Verdict>(stream, "an answer to a join request", JOIN_REPLY_BYTES_MAX).await;
         verdict.map_err(|e| why(connection, e))
     };
-    let verdict = within(connection, JOIN_DEADLINE + HELLO_DEADLINE, verdict).await?;
-    connection.close(close::JOINED.into(), b"joined");
-    Ok(verdict.body)
+    match within(connection, JOIN_DEADLINE + HELLO_DEADLINE, exchange).await? {
+        Verdict { refusal: Some(reason), .. } => Err(refused_by_peer(reason.as_bytes())),
+        Verdict { body, .. } => Ok(body),
+    }
 }
 
 async fn within<T>(
@@ -226,7 +346,7 @@ async fn within<T>(
 }
 
 /// Closes with the reason, which is also our own error.
-fn refuse(connection: &Connection, reason: &str) -> NetError {
+pub(crate) fn refuse(connection: &Connection, reason: &str) -> NetError {
     connection.close(close::REFUSED.into(), reason_bytes(reason));
     NetError::Refused(reason.to_owned())
 }
@@ -244,12 +364,15 @@ fn reason_bytes(reason: &str) -> &[u8] {
 pub(crate) fn closed(error: ConnectionError) -> NetError {
     match error {
         ConnectionError::ApplicationClosed(close) if close.error_code == VarInt::from_u32(close::REFUSED) => {
-            let reason: String =
-                String::from_utf8_lossy(&close.reason).chars().take(REASON_BYTES_MAX).collect();
-            NetError::Refused(format!("{REFUSED_BY_PEER}{reason}"))
+            refused_by_peer(&close.reason)
         }
         other => NetError::Hello(other.to_string()),
     }
+}
+
+fn refused_by_peer(reason: &[u8]) -> NetError {
+    let reason: String = String::from_utf8_lossy(reason).chars().take(REASON_BYTES_MAX).collect();
+    NetError::Refused(format!("{REFUSED_BY_PEER}{reason}"))
 }
 
 /// The connection's own end explains a broken stream better than the stream does.
@@ -260,18 +383,19 @@ fn why(connection: &Connection, error: NetError) -> NetError {
     }
 }
 
-async fn write<T: Encode<()>>(send: &mut quinn::SendStream, frame: &T) -> Result<(), NetError> {
+async fn write<T: Encode<()>>(send: &mut (impl AsyncWrite + Unpin), frame: &T) -> Result<(), NetError> {
     let body = wire::encode(frame);
     let length =
         u32::try_from(body.len()).map_err(|_| NetError::Hello("our own hello is too long".into()))?;
     let mut bytes = Vec::with_capacity(4 + body.len());
     bytes.extend_from_slice(&length.to_be_bytes());
     bytes.extend_from_slice(&body);
-    send.write_all(&bytes).await.map_err(|e| NetError::Hello(e.to_string()))
+    send.write_all(&bytes).await.map_err(|e| NetError::Hello(e.to_string()))?;
+    send.flush().await.map_err(|e| NetError::Hello(e.to_string()))
 }
 
 async fn read<T: for<'b> Decode<'b, ()>>(
-    recv: &mut quinn::RecvStream,
+    recv: &mut (impl AsyncRead + Unpin),
     what: &'static str,
     body_max: usize,
 ) -> Result<T, NetError> {

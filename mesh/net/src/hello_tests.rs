@@ -1,10 +1,11 @@
 use super::*;
+use crate::tls::Tls;
 use crate::{BoxFuture, PeerAddress, endpoint};
 use futures::FutureExt;
-use orbweave_model::Hash;
+use orbweave_golden::pinned;
 use orbweave_trust::SecretKey;
+use proptest::prelude::*;
 use std::net::UdpSocket;
-use std::sync::Arc;
 
 struct Open;
 
@@ -31,15 +32,17 @@ async fn stranger() -> (Connection, tokio::task::JoinHandle<Result<(), NetError>
     let secret = SecretKey::from_bytes([1; 32]);
     let socket = UdpSocket::bind("127.0.0.1:0").expect("a socket");
     let address = socket.local_addr().expect("an address");
-    let server =
-        endpoint::server(&secret, socket, address, Arc::new(quinn::TokioRuntime)).expect("an endpoint");
+    let paths =
+        orbweave_paths::Config { key: secret.clone(), boot: 1, seed: [0; 32], relay_bytes_per_s: None };
+    let socket = endpoint::socket(socket, paths, None).expect("a socket");
+    let server = endpoint::server(&secret, &Tls::new(&secret).expect("TLS"), &socket).expect("an endpoint");
     let accepting = tokio::spawn(async move {
         let connection = server.accept().await.expect("a dial").await.expect("a handshake");
         let peer = crate::tls::peer_of(&connection).expect("a key");
-        accept(&connection, peer, Me { boot: 1, port: 1 }, &Open).await.map(|_| ())
+        accept(&connection, peer, Me { boot: 1, port: 1, features: None }, &Open).await.map(|_| ())
     });
-    let local = "127.0.0.1:0".parse().expect("an address");
-    let client = endpoint::client(&SecretKey::from_bytes([2; 32]), local).expect("an endpoint");
+    let key = SecretKey::from_bytes([2; 32]);
+    let (client, _) = endpoint::client(&key, &Tls::new(&key).expect("TLS")).expect("an endpoint");
     let to = PeerAddress { node: secret.node_id(), addresses: vec![address] };
     let connection = endpoint::connect(&client, &to).await.expect("connected");
     (connection, accepting, client)
@@ -66,7 +69,7 @@ async fn an_answer_that_is_no_cbor_ends_the_exchange() {
 
 #[tokio::test]
 async fn every_one_byte_answer_and_every_truncation_is_refused_without_a_panic() {
-    let whole = wire::encode(&Answer { version: 1, boot: 2, port: 3, joins: false, body: b"hello".to_vec() });
+    let whole = wire::encode(&answer());
     assert!(wire::decode_open::<Answer>("an answer", &whole, 100).is_ok());
     for end in 0..whole.len() {
         assert!(wire::decode_open::<Answer>("an answer", &whole[..end], 100).is_err());
@@ -89,4 +92,44 @@ async fn a_stranger_can_open_no_stream() {
     let (_send, _recv) = connection.accept_bi().await.expect("the hello's stream");
     assert!(connection.open_bi().now_or_never().is_none());
     assert!(connection.open_uni().now_or_never().is_none());
+}
+
+fn features() -> Option<Features> {
+    Some(Features { relays: true, zone: 7, gossips: false, observed: "192.0.2.1:8081".parse().ok() })
+}
+
+fn answer() -> Answer {
+    let introduction = Some(Introduction { issuer: NodeId([4; 32]), token_hash: Hash([5; 32]) });
+    Answer { features: features(), ..Answer::of_joiner(b"hello".to_vec(), introduction) }
+}
+
+#[test]
+fn the_frames_of_the_exchange_keep_their_bytes() {
+    let me = Me { boot: 2, port: 3, features: None };
+    pinned!("greeting", &wire::encode(&me.greeting(features(), &Open)));
+    pinned!("answer", &wire::encode(&answer()));
+    pinned!("verdict-refusal", &wire::encode(&Verdict { body: Vec::new(), refusal: Some("used up".into()) }));
+    // Without the new fields they are those of the releases.
+    assert_eq!(wire::encode(&me.greeting(None, &Open)), b"\xa4\x00\x01\x01\x02\x02\x03\x03\x45hello");
+    assert_eq!(wire::encode(&Verdict { body: Vec::new(), refusal: None }), b"\xa1\x00\x40");
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig {
+        rng_seed: prop::test_runner::RngSeed::Fixed(37),
+        failure_persistence: None,
+        ..ProptestConfig::default()
+    })]
+
+    #[test]
+    fn a_damaged_answer_is_refused_or_decodes_to_something_that_round_trips(
+        changes in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..6),
+    ) {
+        let mut bytes = wire::encode(&answer());
+        changes.iter().for_each(|(at, byte)| *at.get_mut(&mut bytes) = *byte);
+        if let Ok(decoded) = wire::decode_open::<Answer>("an answer", &bytes, 1_000) {
+            let again: Answer = wire::decode_open("an answer", &wire::encode(&decoded), 1_000).expect("its own bytes");
+            prop_assert_eq!((again.features, again.introduction), (decoded.features, decoded.introduction));
+        }
+    }
 }

@@ -10,7 +10,8 @@
 //!   first thing on every connection, and libp2p's allow-list is filled from it alone.
 //! - Every queue has a bound ([`limit`]). When the node is slower than the network,
 //!   datagrams and gossip are dropped and counted; streams wait; link changes are never lost.
-//! - One port number: quinn on UDP, libp2p on TCP.
+//! - One port number: quinn on UDP; libp2p and the fallback for blocked UDP on TCP.
+//! - A link keeps its streams when its path changes: direct, tunnelled, or relayed by members.
 //!
 //! ```no_run
 //! use orbweave_model::{Hash, MeshId, NodeId};
@@ -51,21 +52,32 @@
 //! # }
 //! ```
 
+mod addresses;
 mod blob;
+mod congestion;
 mod counters;
+mod dial;
 mod discovery;
+mod dispatch;
 mod emulated;
 mod endpoint;
 mod error;
 mod hello;
+mod introduction;
 mod join;
 pub mod limit;
 mod link;
+mod linking;
 mod net;
+mod path_task;
 mod peer_id;
 mod reach;
+mod socket;
 mod stream;
 mod tls;
+#[doc(hidden)]
+pub mod traversal;
+mod tunnel;
 
 pub use blob::BlobPieces;
 pub use counters::Counters;
@@ -128,6 +140,16 @@ pub trait Gate: Send + Sync + 'static {
     fn take_stream(&self, stream: IncomingStream) -> Option<IncomingStream> {
         Some(stream)
     }
+
+    /// Whether this node issued an unexpired ticket whose token has this hash.
+    #[doc(hidden)]
+    fn has_ticket(&self, _token_hash: Hash) -> BoxFuture<'static, bool> {
+        Box::pin(async { false })
+    }
+
+    /// A peer that cannot be linked proved that it is alive.
+    #[doc(hidden)]
+    fn heard_indirectly(&self, _peer: NodeId) {}
 }
 
 /// A stream that an admitted peer opened.
@@ -159,7 +181,7 @@ pub enum NetEvent {
     LinkUp {
         /// The peer, by its key.
         peer: NodeId,
-        /// Where the peer listens.
+        /// Where the peer listens; an unspecified address if the link is relayed or tunnelled.
         remote: SocketAddr,
         /// Round-trip time at first sight.
         rtt: Duration,

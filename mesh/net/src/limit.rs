@@ -22,6 +22,34 @@ pub const DIALS_MAX: usize = 64;
 pub const DIAL_DEADLINE: Duration = Duration::from_secs(3);
 /// How long a dial waits before it tries the next address beside the first.
 pub const DIAL_STAGGER: Duration = Duration::from_millis(250);
+/// How long a dial gives UDP before it looks for a relay.
+pub(crate) const RELAY_DIAL_DELAY: Duration = Duration::from_millis(300);
+/// How long a dial gives UDP and relays before it opens a tunnel.
+pub(crate) const TUNNEL_DIAL_DELAY: Duration = Duration::from_secs(1);
+/// Tunnels being opened for existing links.
+pub(crate) const TUNNEL_DIALS_MAX: usize = 16;
+/// Incoming tunnels whose peer is not linked yet.
+pub(crate) const STRANGER_TUNNELS_MAX: usize = 128;
+/// Tunnels to one peer; the oldest makes room.
+pub(crate) const TUNNELS_PER_PEER_MAX: usize = 4;
+/// A tunnel closes after this long without a datagram, or without a link to its peer.
+pub(crate) const TUNNEL_IDLE_TIMEOUT: Duration = Duration::from_secs(45);
+/// Datagrams queued for one tunnel.
+pub(crate) const TUNNEL_QUEUE_PACKETS: usize = 512;
+/// One datagram in a tunnel.
+pub(crate) const TUNNEL_DATAGRAM_BYTES_MAX: usize = 2_048;
+/// Packets from tunnels that wait for quinn.
+pub(crate) const INBOX_PACKETS_MAX: usize = 2_048;
+/// The receive buffer requested for the UDP socket.
+pub(crate) const UDP_BUFFER_BYTES: usize = 4 * 1024 * 1024;
+/// The largest QUIC packet. With a frame around it, it still fits an MTU of 1,500 bytes over IPv6.
+pub(crate) const PACKET_BYTES_MAX: u16 = 1_420;
+/// Bytes relayed in each direction for a joiner.
+pub(crate) const INTRODUCTION_BYTES_MAX: u64 = 128 * 1024;
+/// Pushed records and introductions in progress on one link, in each direction.
+pub(crate) const INTERNAL_STREAMS_MAX: usize = 64;
+/// How long pushing one record over a link may take.
+pub(crate) const PUSH_DEADLINE: Duration = Duration::from_secs(10);
 /// A peer that quinn did not reach is asked over TCP once in this time, to tell a firewall from a death.
 pub const REACH_AGAIN: Duration = Duration::from_secs(60);
 /// Links of one node.
@@ -30,14 +58,14 @@ pub const LINKS_MAX: usize = orbweave_model::limit::MEMBERS_MAX;
 pub const STREAMS_PER_LINK_MAX: u32 = 256;
 /// How long a peer may take to name the kind of a stream that it opened.
 pub const STREAM_KIND_DEADLINE: Duration = Duration::from_secs(5);
-/// Unread bytes of one stream.
-pub const STREAM_WINDOW_BYTES: u32 = 2 * 1024 * 1024;
-/// Unread bytes of one link, all streams together.
-pub const LINK_WINDOW_BYTES: u32 = 16 * 1024 * 1024;
+/// Unread bytes of one stream: a bandwidth-delay product of 1.5 MB, and capacity for loss recovery.
+pub const STREAM_WINDOW_BYTES: u32 = 4 * 1024 * 1024;
+/// Unread bytes of one link: the windows of all blob fetches from one peer, and capacity for calls.
+pub const LINK_WINDOW_BYTES: u32 = 24 * 1024 * 1024;
 /// Unread bytes of a connection whose peer is not admitted yet.
 pub const STRANGER_WINDOW_BYTES: u32 = 64 * 1024;
 /// Bytes that we hold for one peer until it acknowledges them.
-pub const SEND_WINDOW_BYTES: u64 = 16 * 1024 * 1024;
+pub const SEND_WINDOW_BYTES: u64 = 24 * 1024 * 1024;
 /// Datagrams, in bytes, that wait for us or for the wire; the oldest go first.
 pub const DATAGRAM_BUFFER_BYTES: usize = 256 * 1024;
 /// A link without any packet for so long is down.

@@ -1,9 +1,9 @@
 //! The table of links: one connection a pair, whoever dialled.
 
-use crate::hello::{Admitted, close};
+use crate::hello::{Admitted, Features, close};
 use crate::limit::{
-    BLOB_FETCHES_PER_PEER_MAX, BLOB_SERVES_PER_PEER_MAX, LINK_WINDOW_BYTES, LINKS_MAX, SIMULTANEOUS_WINDOW,
-    STREAMS_PER_LINK_MAX,
+    BLOB_FETCHES_PER_PEER_MAX, BLOB_SERVES_PER_PEER_MAX, INTERNAL_STREAMS_MAX, LINK_WINDOW_BYTES, LINKS_MAX,
+    SIMULTANEOUS_WINDOW, STREAMS_PER_LINK_MAX,
 };
 use orbweave_model::NodeId;
 use std::collections::BTreeMap;
@@ -18,8 +18,14 @@ use tokio::sync::Semaphore;
 pub(crate) struct Link {
     pub(crate) peer: NodeId,
     pub(crate) connection: quinn::Connection,
-    /// Where the peer listens.
-    pub(crate) address: SocketAddr,
+    /// Where the peer listens, unless the handshake was relayed or tunnelled.
+    pub(crate) address: Option<SocketAddr>,
+    /// The peer's, if both sides exchange path frames.
+    pub(crate) features: Option<Features>,
+    /// Records being pushed to the peer.
+    pub(crate) pushes: Arc<Semaphore>,
+    /// Pushes and introductions being received from it.
+    pub(crate) internal_streams: Arc<Semaphore>,
     /// Blobs that this peer may be served at once.
     pub(crate) blob_serves: Arc<Semaphore>,
     /// Blobs that may be fetched from it at once.
@@ -35,6 +41,9 @@ impl Link {
             peer: admitted.peer,
             connection,
             address: admitted.address,
+            features: admitted.features,
+            pushes: Arc::new(Semaphore::new(INTERNAL_STREAMS_MAX)),
+            internal_streams: Arc::new(Semaphore::new(INTERNAL_STREAMS_MAX)),
             blob_serves: Arc::new(Semaphore::new(BLOB_SERVES_PER_PEER_MAX)),
             blob_fetches: Semaphore::new(BLOB_FETCHES_PER_PEER_MAX),
             facts: Facts { boot: admitted.boot, dialler, since: Instant::now() },

@@ -1,35 +1,37 @@
 //! The handle that the node holds, and the tasks behind it.
 
+use crate::addresses::{self, Addresses};
 use crate::blob::{BlobPieces, BlobStore};
 use crate::counters::{Counts, count};
+use crate::dial::{self, Via};
 use crate::discovery::{self, Discovery};
-use crate::emulated::{EmulatedLinks, EmulatedRuntime};
-use crate::hello::{self, Accepted, Admitted, Me, PendingVerdict, close};
-use crate::limit::{
-    DIALS_MAX, EVENTS_MAX, HANDSHAKES_BEFORE_RETRY, HANDSHAKES_MAX, HELLO_DEADLINE, SHUTDOWN_GRACE,
-    STREAM_KIND_DEADLINE, SUPERSEDED_GRACE, SUPERSEDED_LINGER,
-};
-use crate::link::{self, Installed, Link, Links};
+use crate::emulated::EmulatedLinks;
+use crate::hello::{Features, Me, close};
+use crate::limit::{EVENTS_MAX, HANDSHAKES_MAX, LINKS_MAX, SHUTDOWN_GRACE};
+use crate::link::{self, Link, Links};
 use crate::reach::TcpOnly;
+use crate::socket::{Socket, bind_udp};
+use crate::tls::{self, Tls};
+use crate::traversal::{Options, PathKind, Reason, Report};
 use crate::{
-    Counters, FetchError, Gate, IncomingStream, NetConfig, NetError, NetEvent, PeerAddress, RecvStream,
-    SendStream, StreamKind, endpoint, tls,
+    Counters, FetchError, Gate, NetConfig, NetError, NetEvent, PeerAddress, RecvStream, SendStream,
+    StreamKind, endpoint, linking, path_task, tunnel,
 };
 use bytes::Bytes;
-use futures::{FutureExt, Stream};
-use orbweave_model::limit::DATAGRAM_BYTES_MAX;
+use futures::Stream;
+use orbweave_model::limit::{ADDRESSES_MAX, DATAGRAM_BYTES_MAX};
 use orbweave_model::{Hash, NodeId};
 use quinn::ConnectionError;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{SocketAddr, UdpSocket};
 use std::ops::Range;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
-use tokio::sync::{Semaphore, mpsc};
+use tokio::net::TcpStream;
+use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
-use tracing::debug;
 
 /// With port 0: how many ports are tried until one is free on UDP and on TCP.
 const FREE_PORT_TRIES: u32 = 32;
@@ -42,25 +44,43 @@ pub struct Net {
 
 /// What the tasks have in common.
 pub(crate) struct Shared {
-    id: NodeId,
-    me: Me,
-    gate: Arc<dyn Gate>,
-    endpoint: quinn::Endpoint,
-    links: Links,
-    events: mpsc::Sender<NetEvent>,
-    discovery: discovery::Handle,
-    emulated: Option<EmulatedLinks>,
-    blobs: BlobStore,
-    counts: Arc<Counts>,
-    dials: Mutex<BTreeSet<NodeId>>,
-    tcp_only: TcpOnly,
-    stop: CancellationToken,
+    pub(crate) id: NodeId,
+    pub(crate) me: Me,
+    pub(crate) options: Options,
+    pub(crate) gate: Arc<dyn Gate>,
+    pub(crate) tls: Tls,
+    pub(crate) socket: Arc<Socket>,
+    pub(crate) endpoint: quinn::Endpoint,
+    pub(crate) addresses: Addresses,
+    /// The published addresses of members that are not on scheduled links.
+    peer_addresses: Mutex<BTreeMap<NodeId, Vec<SocketAddr>>>,
+    /// Wakes the dials that wait for a relay.
+    pub(crate) route_found: Notify,
+    pub(crate) links: Links,
+    pub(crate) events: mpsc::Sender<NetEvent>,
+    pub(crate) discovery: discovery::Handle,
+    pub(crate) blobs: BlobStore,
+    pub(crate) counts: Arc<Counts>,
+    pub(crate) dials: Mutex<BTreeSet<NodeId>>,
+    pub(crate) tcp_only: TcpOnly,
+    pub(crate) stop: CancellationToken,
+}
+
+impl Shared {
+    /// Runs a task until it ends or the network stops.
+    pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        tokio::spawn(self.stop.clone().run_until_cancelled_owned(task));
+    }
+
+    pub(crate) fn peer_addresses(&self, peer: NodeId) -> Option<Vec<SocketAddr>> {
+        self.peer_addresses.lock().unwrap_or_else(PoisonError::into_inner).get(&peer).cloned()
+    }
 }
 
 impl Net {
     /// Opens the blob store, binds the ports and starts the tasks.
     pub async fn start(config: NetConfig) -> Result<(Net, mpsc::Receiver<NetEvent>), NetError> {
-        Self::begin(config, None).await
+        Self::start_with(config, Options::default()).await
     }
 
     /// The same over emulated links. libp2p then carries nothing, since its packets would not go over
@@ -69,41 +89,70 @@ impl Net {
         links: EmulatedLinks,
         config: NetConfig,
     ) -> Result<(Net, mpsc::Receiver<NetEvent>), NetError> {
-        Self::begin(NetConfig { mdns: false, gossip: false, ..config }, Some(links)).await
+        Self::start_with(config, Options { emulated: Some(links), ..Options::default() }).await
     }
 
-    async fn begin(
+    /// The same with all settings.
+    #[doc(hidden)]
+    pub async fn start_with(
         config: NetConfig,
-        emulated: Option<EmulatedLinks>,
+        options: Options,
     ) -> Result<(Net, mpsc::Receiver<NetEvent>), NetError> {
         tls::install_crypto_provider();
+        let is_real = options.emulated.is_none();
+        let config = NetConfig { mdns: config.mdns && is_real, gossip: config.gossip && is_real, ..config };
         let counts = Arc::new(Counts::default());
         let stop = CancellationToken::new();
         let (events, receiver) = mpsc::channel(EVENTS_MAX);
+        let (tunnels, from_mesh_port) = mpsc::channel(HANDSHAKES_MAX);
         let blobs = BlobStore::open(&config.blob_dir, Arc::clone(&counts)).await?;
-        let (socket, address, discovery) = bind(&config, &events, &counts, &stop)?;
-        let runtime: Arc<dyn quinn::Runtime> = match &emulated {
-            Some(links) => Arc::new(EmulatedRuntime(links.clone())),
-            None => Arc::new(quinn::TokioRuntime),
+        let (udp, address, discovery) = bind(&config, (&events, &tunnels), &counts, &stop)?;
+        let fallback_port = options.fallback_port.filter(|port| *port != address.port());
+        let fallback = fallback_port.map(|port| {
+            let address = SocketAddr::new(address.ip(), port);
+            tunnel::listen(address).map_err(|source| NetError::Listen { address, transport: "tcp", source })
+        });
+        let fallback = fallback.transpose()?;
+        let features = (!options.is_scheduled).then(|| features(&config, &options));
+        let me = Me { boot: endpoint::random_u64(), port: address.port(), features };
+        let paths = orbweave_paths::Config {
+            key: config.secret.clone(),
+            boot: me.boot,
+            seed: endpoint::random_seed(),
+            relay_bytes_per_s: options.relay_bytes_per_s,
         };
-        let endpoint = endpoint::server(&config.secret, socket, address, runtime)?;
-        let discovery = discovery.spawn();
+        let socket = endpoint::socket(udp, paths, options.emulated.as_ref())
+            .map_err(|source| NetError::Listen { address, transport: "udp", source })?;
+        let tls = Tls::new(&config.secret)?;
         let shared = Arc::new(Shared {
             id: config.secret.node_id(),
-            me: Me { boot: endpoint::random_u64(), port: address.port() },
+            me,
+            options,
             gate: config.gate,
-            endpoint,
+            endpoint: endpoint::server(&config.secret, &tls, &socket)?,
+            tls,
+            socket,
+            addresses: Addresses::new(address, fallback_port),
+            peer_addresses: Mutex::default(),
+            route_found: Notify::new(),
             links: Links::default(),
             events,
-            discovery,
-            emulated,
+            discovery: discovery.spawn(),
             blobs,
             counts,
             dials: Mutex::default(),
             tcp_only: TcpOnly::default(),
             stop,
         });
-        tokio::spawn(accept_connections(Arc::clone(&shared)));
+        addresses::refresh(&shared);
+        tokio::spawn(linking::accept_connections(Arc::clone(&shared)));
+        shared.spawn(path_task::run(Arc::clone(&shared)));
+        if address.ip().is_unspecified() {
+            shared.spawn(addresses::watch_interfaces(Arc::clone(&shared)));
+        }
+        if is_real && !shared.options.is_scheduled {
+            shared.spawn(linking::accept_tunnels(Arc::clone(&shared), from_mesh_port, fallback));
+        }
         Ok((Net { shared }, receiver))
     }
 
@@ -114,12 +163,12 @@ impl Net {
 
     /// Its links, where they are emulated.
     pub fn emulated(&self) -> Option<&EmulatedLinks> {
-        self.shared.emulated.as_ref()
+        self.shared.options.emulated.as_ref()
     }
 
     /// Where quinn (UDP) and libp2p (TCP) listen.
     pub fn local_address(&self) -> Result<SocketAddr, NetError> {
-        self.shared.endpoint.local_addr().map_err(|e| NetError::Hello(e.to_string()))
+        Ok(self.shared.socket.local())
     }
 
     /// Sends a datagram; false if there is no link or it does not fit. It may get lost all the same.
@@ -139,20 +188,76 @@ impl Net {
     /// Begins to make a link, unless there is one or it is being made. The answer is
     /// [`NetEvent::LinkUp`], [`NetEvent::Refused`] or silence.
     pub fn dial(&self, to: PeerAddress) {
-        if to.node == self.shared.id || self.is_up(to.node) {
-            return;
+        self.dial_via(to, Via::AnyPath);
+    }
+
+    /// The same without relays and tunnels, for a peer on scheduled links.
+    #[doc(hidden)]
+    pub fn dial_scheduled(&self, to: PeerAddress) {
+        self.shared.peer_addresses.lock().unwrap_or_else(PoisonError::into_inner).remove(&to.node);
+        self.dial_via(to, Via::Udp);
+    }
+
+    fn dial_via(&self, to: PeerAddress, via: Via) {
+        if to.node != self.shared.id && !self.is_up(to.node) {
+            dial::start(&self.shared, to, via);
         }
+    }
+
+    /// Sets the addresses that this node publishes before those that it finds itself.
+    #[doc(hidden)]
+    pub fn set_advertised(&self, addresses: Vec<SocketAddr>) {
+        self.shared.addresses.set_advertised(addresses);
+        addresses::refresh(&self.shared);
+    }
+
+    /// The addresses at which this node may be reached, best first.
+    #[doc(hidden)]
+    pub fn addresses(&self) -> watch::Receiver<Vec<SocketAddr>> {
+        self.shared.addresses.published.subscribe()
+    }
+
+    /// This node's addresses, then those of members that can pass a join on to it.
+    #[doc(hidden)]
+    pub fn ticket_addresses(&self) -> Vec<SocketAddr> {
+        addresses::for_ticket(&self.shared)
+    }
+
+    /// Sets a member's published addresses, which are probed and redialled when its link is silent.
+    /// Not for peers on scheduled links.
+    #[doc(hidden)]
+    pub fn set_peer_addresses(&self, peer: NodeId, addresses: &[SocketAddr]) {
+        let addresses = &addresses[..addresses.len().min(ADDRESSES_MAX)];
         {
-            let mut dials = self.shared.dials.lock().unwrap_or_else(PoisonError::into_inner);
-            if dials.len() >= DIALS_MAX {
-                count(&self.shared.counts.dials_dropped);
-                return;
+            let mut known = self.shared.peer_addresses.lock().unwrap_or_else(PoisonError::into_inner);
+            if known.len() >= 2 * LINKS_MAX {
+                known.retain(|peer, _| self.is_up(*peer));
             }
-            if !dials.insert(to.node) {
-                return;
-            }
+            known.insert(peer, addresses.to_vec());
         }
-        tokio::spawn(dial(Arc::clone(&self.shared), to));
+        self.emulated().iter().for_each(|links| links.know(peer, None, addresses));
+        self.shared.socket.with_paths(|paths, now| paths.set_peer_addresses(now, peer, addresses));
+    }
+
+    /// The path of each link, and what is known of this node's NAT.
+    #[doc(hidden)]
+    pub fn paths(&self) -> Report {
+        let local = self.shared.addresses.local();
+        let mut report = self.shared.socket.with_paths(|paths, now| {
+            let totals = paths.totals();
+            Report {
+                peers: paths.report(now),
+                nat: paths.nat(&local),
+                observed: paths.observed_addresses(&local).into_iter().map(|(address, _)| address).collect(),
+                relayed_bytes: totals.relayed_bytes,
+                relay_dropped_packets: totals.relay_dropped_packets,
+                path_changes: totals.path_changes,
+            }
+        });
+        for path in report.peers.iter_mut().filter(|path| path.rtt.is_some()) {
+            path.rtt = self.rtt(path.peer);
+        }
+        report
     }
 
     /// Opens a stream. Nothing is sent until the first write, which carries the kind along.
@@ -172,9 +277,15 @@ impl Net {
     }
 
     /// Where a linked peer listens: where it was reached, or its address as seen here with the
-    /// port that it says.
+    /// port that it says. `None` while the link is relayed or tunnelled.
     pub fn address(&self, peer: NodeId) -> Option<SocketAddr> {
-        self.shared.links.get(&peer).map(|link| link.address)
+        let link = self.shared.links.get(&peer)?;
+        match self.shared.socket.with_paths(|paths, now| paths.path_of(now, peer)).map(|p| (p.path, p.reason))
+        {
+            Some((PathKind::Direct(address), Reason::Upgraded)) => Some(address),
+            Some((PathKind::Tcp | PathKind::Relayed { .. }, _)) => None,
+            _ => link.address,
+        }
     }
 
     /// Peers without a link that answer over TCP and not over UDP, and where: something on the
@@ -243,6 +354,8 @@ impl Net {
             self.shared.links.let_go(&link);
             // The link's own task tells libp2p and the node.
             link.connection.close(close::EVICTED.into(), b"admission was withdrawn");
+        } else {
+            self.shared.socket.with_paths(|paths, now| paths.handle_link_down(now, peer));
         }
     }
 
@@ -261,242 +374,43 @@ impl Net {
         self.shared.endpoint.close(close::SHUTDOWN.into(), b"this node stops");
         // What is lost if a peer does not acknowledge is only the good-bye.
         let _ = timeout(SHUTDOWN_GRACE, self.shared.endpoint.wait_idle()).await;
+        self.shared.socket.tunnels.close_all();
         self.shared.discovery.stopped().await;
         self.shared.blobs.close().await;
     }
 }
 
+fn features(config: &NetConfig, options: &Options) -> Features {
+    let [a, b, c, d, e, f, g, h, ..] = Hash::of(config.zone.as_bytes()).0;
+    let zone = u64::from_be_bytes([a, b, c, d, e, f, g, h]);
+    Features { relays: options.relay_bytes_per_s.is_some(), zone, gossips: config.gossip, observed: None }
+}
+
 /// UDP first; libp2p listens on the same port number, and with port 0 another is tried if it is taken there.
 fn bind(
     config: &NetConfig,
-    events: &mpsc::Sender<NetEvent>,
+    (events, tunnels): (&mpsc::Sender<NetEvent>, &mpsc::Sender<TcpStream>),
     counts: &Arc<Counts>,
     stop: &CancellationToken,
 ) -> Result<(UdpSocket, SocketAddr, Discovery), NetError> {
     let mut tries = if config.listen.port() == 0 { FREE_PORT_TRIES } else { 1 };
     loop {
         let failed = |source| NetError::Listen { address: config.listen, transport: "udp", source };
-        let socket = UdpSocket::bind(config.listen).map_err(failed)?;
+        let socket = bind_udp(config.listen).map_err(failed)?;
         let address = socket.local_addr().map_err(failed)?;
-        let discovery = Discovery::new(config, address, events.clone(), Arc::clone(counts), stop.clone());
+        let discovery = Discovery::new(
+            config,
+            address,
+            (events.clone(), tunnels.clone()),
+            Arc::clone(counts),
+            stop.clone(),
+        );
         tries -= 1;
         match discovery {
             Err(NetError::Listen { .. }) if tries > 0 => {}
             Err(error) => return Err(error),
             Ok(discovery) => return Ok((socket, address, discovery)),
         }
-    }
-}
-
-async fn accept_connections(shared: Arc<Shared>) {
-    let handshakes = Arc::new(Semaphore::new(HANDSHAKES_MAX));
-    while let Some(incoming) = shared.endpoint.accept().await {
-        let Ok(permit) = Arc::clone(&handshakes).try_acquire_owned() else {
-            count(&shared.counts.handshakes_refused);
-            incoming.refuse();
-            continue;
-        };
-        let under_way = HANDSHAKES_MAX - handshakes.available_permits();
-        if under_way > HANDSHAKES_BEFORE_RETRY && incoming.may_retry() {
-            // An error says that the packet was no first one: nothing to answer.
-            let _ = incoming.retry();
-            continue;
-        }
-        let shared = Arc::clone(&shared);
-        tokio::spawn(async move {
-            accepted(&shared, incoming).await;
-            drop(permit);
-        });
-    }
-}
-
-async fn accepted(shared: &Arc<Shared>, incoming: quinn::Incoming) {
-    let remote = incoming.remote_address();
-    let connection = match timeout(HELLO_DEADLINE, incoming.into_future()).await {
-        Ok(Ok(connection)) => connection,
-        Ok(Err(error)) => return debug!(%remote, %error, "a handshake failed"),
-        Err(_) => return debug!(%remote, "a handshake took too long"),
-    };
-    let Some(peer) = tls::peer_of(&connection) else {
-        connection.close(close::PROTOCOL.into(), b"no key");
-        return;
-    };
-    if peer == shared.id {
-        connection.close(close::PROTOCOL.into(), b"this is yourself");
-        return;
-    }
-    if let Some(links) = &shared.emulated {
-        links.know(peer, None, &[remote]);
-    }
-    match hello::accept(&connection, peer, shared.me, &*shared.gate).await {
-        Ok(Accepted::Link(admitted, verdict)) => {
-            // Whatever was sent ahead of admission is not delivered.
-            while let Some(Ok(_)) = connection.read_datagram().now_or_never() {}
-            linked(shared, connection, admitted, peer, Some(verdict)).await;
-        }
-        Ok(Accepted::Joined) => debug!(peer = %peer.short(), "a stranger was answered"),
-        Err(error) => refused(shared, peer, error).await,
-    }
-}
-
-async fn dial(shared: Arc<Shared>, to: PeerAddress) {
-    if let Some(links) = &shared.emulated {
-        links.know(to.node, None, &to.addresses);
-    }
-    let result = async {
-        let connection = endpoint::connect(&shared.endpoint, &to).await?;
-        let admitted = hello::dial(&connection, to.node, shared.me, &*shared.gate).await?;
-        Ok((connection, admitted))
-    };
-    match result.await {
-        Ok((connection, admitted)) => linked(&shared, connection, admitted, shared.id, None).await,
-        Err(error) => {
-            // That TCP passes beside an emulated link means nothing.
-            if matches!(error, NetError::Unreachable { .. }) && shared.emulated.is_none() {
-                // Beside the dials: the next one need not wait for it.
-                let (shared, to) = (Arc::clone(&shared), to.clone());
-                tokio::spawn(async move { shared.tcp_only.look(&to).await });
-            }
-            refused(&shared, to.node, error).await;
-        }
-    }
-    shared.dials.lock().unwrap_or_else(PoisonError::into_inner).remove(&to.node);
-}
-
-async fn refused(shared: &Shared, peer: NodeId, error: NetError) {
-    debug!(peer = %peer.short(), %error, "no link");
-    if let NetError::Refused(reason) = error {
-        let _ = shared.events.send(NetEvent::Refused { peer: Some(peer), reason }).await;
-    }
-}
-
-/// Both sides admitted: the link enters the table, the node is told, and the tasks begin.
-async fn linked(
-    shared: &Arc<Shared>,
-    connection: quinn::Connection,
-    admitted: Admitted,
-    dialler: NodeId,
-    verdict: Option<PendingVerdict>,
-) {
-    let link = Arc::new(Link::new(connection, admitted, dialler));
-    {
-        let _order = shared.links.changes.lock().await;
-        let peer = link.peer;
-        let installed = shared.links.install(&link);
-        if installed == Installed::Refused {
-            return;
-        }
-        link.raise_limits();
-        shared.tcp_only.forget(&peer);
-        match installed {
-            Installed::Refused => {}
-            Installed::Swapped | Installed::Spare => {
-                tokio::spawn(let_go(Arc::clone(shared), peer));
-            }
-            Installed::Up | Installed::Replaced => {
-                if installed == Installed::Replaced {
-                    let _ = shared.events.send(NetEvent::LinkDown { peer }).await;
-                }
-                let up = NetEvent::LinkUp { peer, remote: link.address, rtt: link::rtt(&link) };
-                let _ = shared.events.send(up).await;
-            }
-        }
-        if installed != Installed::Spare && shared.emulated.is_none() {
-            shared.discovery.admit(peer, link.address, dialler == shared.id).await;
-        }
-    }
-    tokio::spawn(receive_datagrams(Arc::clone(shared), Arc::clone(&link)));
-    tokio::spawn(accept_streams(Arc::clone(shared), Arc::clone(&link)));
-    if let Some(verdict) = verdict
-        && let Err(error) = verdict.send().await
-    {
-        // The connection is broken; its tasks see that too.
-        debug!(peer = %link.peer.short(), %error, "the verdict was not delivered");
-    }
-}
-
-/// Closes the connection that another one took over from, once what was under way on it has
-/// ended. Whoever dialled the one that stays does so: it alone knows that both sides use that.
-async fn let_go(shared: Arc<Shared>, peer: NodeId) {
-    let Some(link) = shared.links.get(&peer) else { return };
-    let Some(old) = link.superseded().clone() else { return };
-    let patience = if link.dialled_here() { SUPERSEDED_LINGER } else { 2 * SUPERSEDED_LINGER };
-    let _ = timeout(patience, old.connection.closed()).await;
-    shared.links.let_go(&link);
-}
-
-/// Also the one that notices the end of the link.
-async fn receive_datagrams(shared: Arc<Shared>, link: Arc<Link>) {
-    let peer = link.peer;
-    let error = loop {
-        match link.connection.read_datagram().await {
-            Ok(bytes) if bytes.len() <= DATAGRAM_BYTES_MAX => {
-                if shared.events.try_send(NetEvent::Datagram { peer, bytes }).is_err() {
-                    count(&shared.counts.datagrams_dropped);
-                }
-            }
-            Ok(_) => count(&shared.counts.datagrams_dropped),
-            Err(error) => break error,
-        }
-    };
-    debug!(peer = %peer.short(), %error, "a connection ended");
-    if was_superseded(&error) {
-        // The connection that superseded this one is on its way: no need to tell of a gap.
-        tokio::time::sleep(SUPERSEDED_GRACE).await;
-    }
-    let _order = shared.links.changes.lock().await;
-    if shared.links.remove(&link) {
-        shared.discovery.withdraw(peer).await;
-        let _ = shared.events.send(NetEvent::LinkDown { peer }).await;
-    }
-}
-
-fn was_superseded(error: &ConnectionError) -> bool {
-    matches!(error, ConnectionError::ApplicationClosed(c) if c.error_code == close::SUPERSEDED.into())
-}
-
-async fn accept_streams(shared: Arc<Shared>, link: Arc<Link>) {
-    while let Ok((send, mut recv)) = link.connection.accept_bi().await {
-        // The kind nearly always came with the packet that opened the stream.
-        match recv.read_chunk(1, true).now_or_never() {
-            Some(read) => dispatch(&shared, &link, kind_of(read), send, recv).await,
-            None => {
-                let (shared, link) = (Arc::clone(&shared), Arc::clone(&link));
-                tokio::spawn(async move {
-                    let read = timeout(STREAM_KIND_DEADLINE, recv.read_chunk(1, true)).await;
-                    dispatch(&shared, &link, read.ok().and_then(kind_of), send, recv).await;
-                });
-            }
-        }
-    }
-}
-
-fn kind_of(read: Result<Option<quinn::Chunk>, quinn::ReadError>) -> Option<StreamKind> {
-    read.ok().flatten().and_then(|chunk| chunk.bytes.first().copied()).and_then(StreamKind::from_byte)
-}
-
-async fn dispatch(
-    shared: &Arc<Shared>,
-    link: &Arc<Link>,
-    kind: Option<StreamKind>,
-    mut send: quinn::SendStream,
-    mut recv: quinn::RecvStream,
-) {
-    let Some(kind) = kind else {
-        count(&shared.counts.streams_refused);
-        let _ = send.reset(close::PROTOCOL.into());
-        let _ = recv.stop(close::PROTOCOL.into());
-        return;
-    };
-    let (send, recv) = (SendStream::accepted(send), RecvStream::new(recv));
-    if kind == StreamKind::Blob {
-        let (shared, link) = (Arc::clone(shared), Arc::clone(link));
-        tokio::spawn(async move { shared.blobs.serve(&link, &*shared.gate, send, recv).await });
-        return;
-    }
-    let stream = IncomingStream { peer: link.peer, kind, send, recv };
-    if let Some(IncomingStream { peer, kind, send, recv }) = shared.gate.take_stream(stream) {
-        let _ = shared.events.send(NetEvent::Stream { peer, kind, send, recv }).await;
     }
 }
 

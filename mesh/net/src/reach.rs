@@ -4,7 +4,8 @@
 //! remembers an earlier packet. Whatever it answers will do: nobody is admitted by it.
 
 use crate::limit::{DIAL_DEADLINE, REACH_AGAIN};
-use crate::{PeerAddress, endpoint, tls};
+use crate::tls::{self, Tls};
+use crate::{PeerAddress, endpoint};
 use futures::future::join_all;
 use orbweave_model::NodeId;
 use orbweave_model::limit::{ADDRESSES_MAX, MEMBERS_MAX};
@@ -12,7 +13,7 @@ use orbweave_trust::SecretKey;
 use quinn::ConnectionError;
 use std::collections::BTreeMap;
 use std::io;
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -39,14 +40,10 @@ pub async fn reach(address: SocketAddr) -> Reach {
 }
 
 async fn answers_on_udp(address: SocketAddr) -> bool {
-    let local = match address {
-        SocketAddr::V4(_) => SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)),
-        SocketAddr::V6(_) => SocketAddr::from((Ipv6Addr::UNSPECIFIED, 0)),
+    let nobody = SecretKey::from_bytes(endpoint::random_seed());
+    let Ok((endpoint, _)) = Tls::new(&nobody).and_then(|tls| endpoint::client(&nobody, &tls)) else {
+        return false;
     };
-    let mut seed = [0; 32];
-    seed.chunks_exact_mut(8).for_each(|eight| eight.copy_from_slice(&endpoint::random_u64().to_be_bytes()));
-    let nobody = SecretKey::from_bytes(seed);
-    let Ok(endpoint) = endpoint::client(&nobody, local) else { return false };
     // Nobody has this name, so the handshake fails: that it fails is an answer.
     let Ok(connecting) = endpoint.connect(address, &tls::server_name(&nobody.node_id())) else {
         return false;

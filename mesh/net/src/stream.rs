@@ -11,6 +11,10 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 /// How much of the first write is copied behind the kind byte.
 const FIRST_WRITE_BYTES: usize = 4096;
 
+/// Kinds that this crate handles itself, and that only peers with [features](crate::hello::Features) know.
+pub(crate) const INTRODUCTION_KIND: u8 = 9;
+pub(crate) const PUSH_KIND: u8 = 10;
+
 /// What a stream is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]

@@ -15,10 +15,17 @@ use rustls::pki_types::{
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::sign::CertifiedKey;
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
+use std::io;
 use std::sync::Arc;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
 
 /// What both sides say they speak.
 pub(crate) const ALPN: &[u8] = b"orbweave/1";
+/// Tunnels look like any WebSocket over HTTPS.
+const STREAM_ALPN: &[u8] = b"http/1.1";
+/// The name that a joiner dials when any member will do.
+const ANY_NODE: &str = "any.orbweave";
 /// Behind the label with the node's key.
 const NAME_SUFFIX: &str = ".orbweave";
 /// DER of an Ed25519 SubjectPublicKeyInfo, up to the key.
@@ -40,6 +47,11 @@ pub(crate) fn server_name(node: &NodeId) -> String {
     name
 }
 
+/// The name under which one node, or any node, is dialled.
+pub(crate) fn name_of(expected: Option<NodeId>) -> String {
+    expected.map_or_else(|| ANY_NODE.to_owned(), |node| server_name(&node))
+}
+
 fn node_of_server_name(name: &ServerName<'_>) -> Option<NodeId> {
     let ServerName::DnsName(name) = name else { return None };
     let label = name.as_ref().strip_suffix(NAME_SUFFIX)?;
@@ -58,15 +70,40 @@ pub(crate) fn peer_of(connection: &quinn::Connection) -> Option<NodeId> {
     node_of_spki(keys.first()?.as_ref())
 }
 
-/// The configurations of both roles.
+/// The same for TLS over a stream.
+pub(crate) fn peer_of_stream(state: &rustls::CommonState) -> Option<NodeId> {
+    node_of_spki(state.peer_certificates()?.first()?.as_ref())
+}
+
+/// The configurations of both roles, for QUIC and for streams.
 pub(crate) struct Tls {
     pub(crate) server: Arc<quinn::crypto::rustls::QuicServerConfig>,
     pub(crate) client: Arc<quinn::crypto::rustls::QuicClientConfig>,
+    acceptor: TlsAcceptor,
+    connector: TlsConnector,
 }
 
 impl Tls {
     pub(crate) fn new(secret: &SecretKey) -> Result<Self, NetError> {
         Self::build(secret).map_err(|e| NetError::Tls(e.to_string()))
+    }
+
+    /// Secures a stream as its client. With `expected`, no other key passes.
+    pub(crate) async fn connect<S: AsyncRead + AsyncWrite + Unpin>(
+        &self,
+        expected: Option<NodeId>,
+        stream: S,
+    ) -> io::Result<client::TlsStream<S>> {
+        let name = ServerName::try_from(name_of(expected)).map_err(io::Error::other)?;
+        self.connector.connect(name, stream).await
+    }
+
+    /// Secures a stream as its server.
+    pub(crate) async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
+        &self,
+        stream: S,
+    ) -> io::Result<server::TlsStream<S>> {
+        self.acceptor.accept(stream).await
     }
 
     fn build(secret: &SecretKey) -> Result<Self, Box<dyn std::error::Error>> {
@@ -92,7 +129,15 @@ impl Tls {
         client.alpn_protocols = vec![ALPN.to_vec()];
         client.resumption = rustls::client::Resumption::disabled();
 
-        Ok(Self { server: Arc::new(server.try_into()?), client: Arc::new(client.try_into()?) })
+        let (mut acceptor, mut connector) = (server.clone(), client.clone());
+        acceptor.alpn_protocols = vec![STREAM_ALPN.to_vec()];
+        connector.alpn_protocols = vec![STREAM_ALPN.to_vec()];
+        Ok(Self {
+            server: Arc::new(server.try_into()?),
+            client: Arc::new(client.try_into()?),
+            acceptor: Arc::new(acceptor).into(),
+            connector: Arc::new(connector).into(),
+        })
     }
 }
 
@@ -107,7 +152,7 @@ fn certified_key(secret: &SecretKey, provider: &CryptoProvider) -> Result<Arc<Ce
     Ok(Arc::new(CertifiedKey::new(vec![CertificateDer::from(spki)], signer)))
 }
 
-/// Accepts Ed25519 keys only; as a client, only the key that the server name carries.
+/// Accepts Ed25519 keys only; as a client, only the key that the server name carries, if it carries one.
 #[derive(Debug)]
 struct RawKeys {
     algorithms: WebPkiSupportedAlgorithms,
@@ -140,6 +185,7 @@ impl ServerCertVerifier for RawKeys {
     ) -> Result<ServerCertVerified, Error> {
         match (node_of_spki(end_entity.as_ref()), node_of_server_name(server_name)) {
             (Some(given), Some(expected)) if given == expected => Ok(ServerCertVerified::assertion()),
+            (Some(_), None) if server_name.to_str() == ANY_NODE => Ok(ServerCertVerified::assertion()),
             (Some(_), _) => Err(CertificateError::NotValidForName.into()),
             (None, _) => Err(CertificateError::BadEncoding.into()),
         }

@@ -91,6 +91,27 @@ impl Domain {
     }
 }
 
+/// The signing domain of responses to path probes. [`Domain`] is released, so it cannot get a variant.
+const PATH_PROBE_PREFIX: &[u8] = b"orbweave/v1/path-probe\0";
+
+impl SecretKey {
+    /// Signs the response to a path probe.
+    #[doc(hidden)]
+    pub fn sign_path_probe(&self, message: &[u8]) -> Signature {
+        Signature(self.0.sign(&[PATH_PROBE_PREFIX, message].concat()).to_bytes())
+    }
+}
+
+impl Strict {
+    /// Checks a signature made by [`SecretKey::sign_path_probe`].
+    #[doc(hidden)]
+    pub fn check_path_probe(key: &PublicKey, message: &[u8], signature: &Signature) -> bool {
+        let signature = ed25519_dalek::Signature::from_bytes(&signature.0);
+        let message = [PATH_PROBE_PREFIX, message].concat();
+        VerifyingKey::from_bytes(&key.0).is_ok_and(|key| key.verify_strict(&message, &signature).is_ok())
+    }
+}
+
 /// Checks signatures. A pure function: the same arguments, the same answer, so that a
 /// simulator may remember it.
 pub trait SignatureCheck {

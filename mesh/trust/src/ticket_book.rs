@@ -117,6 +117,12 @@ impl TicketBook {
         Ok(())
     }
 
+    /// Whether an unexpired ticket has a token with this hash.
+    #[doc(hidden)]
+    pub fn has_token_hash(&self, hash: &Hash, now: Wall) -> bool {
+        self.0.get(hash).is_some_and(|entry| now < entry.expires)
+    }
+
     /// Forgets the tickets whose time is over. Whether there was any.
     pub fn prune(&mut self, now: Wall) -> bool {
         let before = self.0.len();

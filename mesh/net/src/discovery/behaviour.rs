@@ -19,9 +19,14 @@ use libp2p::{
     StreamProtocol, Transport, connection_limits, identify, mdns, memory_connection_limits, noise, ping, tcp,
     yamux,
 };
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::net::TcpStream;
+use tokio::sync::mpsc;
 
+/// The first byte of a TLS handshake. libp2p begins with 0x13.
+const TLS_HANDSHAKE: u8 = 0x16;
 const HEARTBEAT: Duration = Duration::from_secs(5);
 const PING_INTERVAL: Duration = Duration::from_secs(60);
 const IDENTIFY_INTERVAL: Duration = Duration::from_secs(600);
@@ -74,6 +79,7 @@ pub(crate) fn swarm(
     key: &Keypair,
     names: &Names,
     counts: Arc<Counts>,
+    tunnels: mpsc::Sender<TcpStream>,
     with_mdns: bool,
     with_gossip: bool,
 ) -> Result<Swarm<Behaviour>, String> {
@@ -82,6 +88,7 @@ pub(crate) fn swarm(
     yamux.set_max_num_streams(LIBP2P_STREAMS_MAX);
     let noise = noise::Config::new(key).map_err(|e| e.to_string())?;
     let transport = tcp::tokio::Transport::new(tcp::Config::default().nodelay(true))
+        .and_then(move |stream, endpoint| divert_tunnel(stream, endpoint.is_listener(), tunnels))
         .map(move |stream, _| Counted::new(stream, counts))
         .upgrade(Version::V1Lazy)
         .authenticate(noise)
@@ -109,6 +116,21 @@ pub(crate) fn swarm(
     };
     let config = swarm::Config::with_tokio_executor().with_idle_connection_timeout(IDLE_CONNECTION);
     Ok(Swarm::new(transport, behaviour, peer, config))
+}
+
+/// Takes incoming TLS connections away from libp2p: they are tunnels.
+async fn divert_tunnel(
+    stream: tcp::tokio::TcpStream,
+    is_incoming: bool,
+    tunnels: mpsc::Sender<TcpStream>,
+) -> io::Result<tcp::tokio::TcpStream> {
+    let mut first = [0];
+    if is_incoming && stream.0.peek(&mut first).await? == 1 && first == [TLS_HANDSHAKE] {
+        // If it is not taken it closes, and the peer retries.
+        let _ = tunnels.try_send(stream.0);
+        return Err(io::Error::other("the connection is a tunnel"));
+    }
+    Ok(stream)
 }
 
 fn connection_limits() -> connection_limits::ConnectionLimits {

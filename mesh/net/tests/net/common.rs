@@ -48,6 +48,10 @@ impl Gate for Doorkeeper {
         Box::pin(async move { answer })
     }
 
+    fn has_ticket(&self, token_hash: Hash) -> BoxFuture<'static, bool> {
+        Box::pin(async move { token_hash == Hash::of(b"token") })
+    }
+
     fn may_get(&self, _: NodeId, _: Hash) -> bool {
         self.blobs.load(Ordering::Relaxed)
     }

@@ -5,4 +5,5 @@ mod common;
 mod discovery;
 mod emulated;
 mod links;
+mod paths;
 mod reach;

@@ -1,0 +1,160 @@
+//! The addresses at which this node may be reached: advertised, seen by peers, and on its interfaces.
+
+use crate::net::Shared;
+use futures::StreamExt;
+use if_watch::IfEvent;
+use orbweave_model::limit::ADDRESSES_MAX;
+use orbweave_paths::PathKind;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::sync::watch;
+use tracing::{info, warn};
+
+/// Interface events come in bursts, and routes follow addresses.
+const SETTLE: Duration = Duration::from_millis(100);
+/// How often interfaces are read even without an event.
+const POLL_INTERVAL: Duration = Duration::from_secs(30);
+/// Members named in a ticket, and addresses of each.
+const TICKET_RELAYS_MAX: usize = 3;
+const TICKET_RELAY_ADDRESSES_MAX: usize = 3;
+
+pub(crate) struct Addresses {
+    listen: SocketAddr,
+    fallback_port: Option<u16>,
+    sources: Mutex<Sources>,
+    pub(crate) published: watch::Sender<Vec<SocketAddr>>,
+}
+
+struct Sources {
+    advertised: Vec<SocketAddr>,
+    interfaces: Vec<IpAddr>,
+}
+
+impl Addresses {
+    pub(crate) fn new(listen: SocketAddr, fallback_port: Option<u16>) -> Self {
+        let sources = Mutex::new(Sources { advertised: Vec::new(), interfaces: interfaces(listen.ip()) });
+        Self { listen, fallback_port, sources, published: watch::Sender::default() }
+    }
+
+    /// The mesh port on each interface.
+    pub(crate) fn local(&self) -> Vec<SocketAddr> {
+        self.sources().interfaces.iter().map(|ip| SocketAddr::new(*ip, self.listen.port())).collect()
+    }
+
+    pub(crate) fn set_advertised(&self, addresses: Vec<SocketAddr>) {
+        self.sources().advertised = addresses;
+    }
+
+    fn sources(&self) -> MutexGuard<'_, Sources> {
+        self.sources.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Recomputes this node's addresses, best first.
+pub(crate) fn refresh(shared: &Shared) {
+    let Shared { addresses, socket, .. } = shared;
+    addresses.published.send_if_modified(|published| {
+        let (local, advertised) = (addresses.local(), addresses.sources().advertised.clone());
+        let mut public = socket.with_paths(|paths, _| paths.public_addresses(&local));
+        public.sort_unstable();
+        let udp = distinct(advertised.into_iter().chain(public).chain(local));
+        socket.with_paths(|paths, _| paths.set_own_addresses(&udp));
+        let with_fallback = |address: &SocketAddr| {
+            [Some(*address), addresses.fallback_port.map(|port| SocketAddr::new(address.ip(), port))]
+        };
+        let all = distinct(udp.iter().flat_map(with_fallback).flatten());
+        all != std::mem::replace(published, all.clone())
+    });
+}
+
+/// This node's addresses, then those of neighbours that can pass a join on to it.
+pub(crate) fn for_ticket(shared: &Shared) -> Vec<SocketAddr> {
+    let own = shared.addresses.published.borrow().clone();
+    let paths = shared.socket.with_paths(|paths, now| paths.report(now));
+    let relays = paths.into_iter().filter_map(|path| {
+        let link = shared.links.get(&path.peer).filter(|link| link.features.is_some_and(|f| f.relays))?;
+        let reached = match path.path {
+            PathKind::Direct(address) if link.dialled_here() => Some(address),
+            PathKind::Direct(_) | PathKind::Tcp => None,
+            PathKind::Relayed { .. } | PathKind::None => return None,
+        };
+        let known = reached.into_iter().chain(shared.peer_addresses(path.peer).unwrap_or_default());
+        let mut addresses =
+            distinct(known.filter(|address| !address.ip().is_loopback() || Some(*address) == reached));
+        addresses.sort_by_key(|address| is_private(address.ip()));
+        addresses.truncate(TICKET_RELAY_ADDRESSES_MAX);
+        // A member that accepted this node's dial on a public address will accept the joiner's.
+        Some(((is_private(addresses.first()?.ip()), !link.dialled_here()), addresses))
+    });
+    let mut relays: Vec<_> = relays.collect();
+    relays.sort_by_key(|(rank, _)| *rank);
+    let relays: Vec<_> = relays.into_iter().take(TICKET_RELAYS_MAX).flat_map(|(_, all)| all).collect();
+    distinct(own.into_iter().take(ADDRESSES_MAX - relays.len()).chain(relays))
+}
+
+/// Follows the host's interfaces.
+pub(crate) async fn watch_interfaces(shared: Arc<Shared>) {
+    let mut events = match if_watch::tokio::IfWatcher::new() {
+        Ok(watcher) => watcher.take_while(|event| std::future::ready(event.is_ok())).boxed(),
+        Err(error) => {
+            warn!(%error, "cannot watch network interfaces; an address change is noticed within 30 s");
+            futures::stream::empty::<std::io::Result<IfEvent>>().boxed()
+        }
+    }
+    .chain(futures::stream::pending());
+    loop {
+        let _ = tokio::time::timeout(POLL_INTERVAL, events.next()).await;
+        tokio::time::sleep(SETTLE).await;
+        while futures::FutureExt::now_or_never(events.next()).is_some() {}
+        let now = interfaces(shared.addresses.listen.ip());
+        let before = std::mem::replace(&mut shared.addresses.sources().interfaces, now.clone());
+        if now == before {
+            continue;
+        }
+        info!(addresses = ?now, "the host's addresses changed");
+        refresh(&shared);
+        let removed: Vec<_> = before.into_iter().filter(|ip| !now.contains(ip)).collect();
+        shared.socket.handle_interface_change(&now, &removed);
+    }
+}
+
+/// Whether an address has meaning only inside one site.
+pub(crate) fn is_private(ip: IpAddr) -> bool {
+    match ip {
+        IpAddr::V4(ip) => {
+            let is_carrier_grade = matches!(ip.octets(), [100, 64..128, ..]);
+            ip.is_private() || ip.is_loopback() || ip.is_link_local() || is_carrier_grade
+        }
+        IpAddr::V6(ip) => ip.is_loopback() || ip.is_unique_local() || ip.is_unicast_link_local(),
+    }
+}
+
+/// The host's addresses that a socket bound to `listen` serves: public ones first, loopback last.
+fn interfaces(listen: IpAddr) -> Vec<IpAddr> {
+    if !listen.is_unspecified() {
+        return vec![listen];
+    }
+    let all = if_addrs::get_if_addrs().unwrap_or_default().into_iter().map(|interface| interface.ip());
+    let usable = all.filter(|ip| match ip {
+        IpAddr::V4(ip) => !ip.is_link_local(),
+        // A scoped address means nothing on another host.
+        IpAddr::V6(ip) => listen.is_ipv6() && !ip.is_unicast_link_local(),
+    });
+    let mut found: Vec<IpAddr> = usable.collect();
+    found.sort_by_key(|ip| (ip.is_loopback(), is_private(*ip), ip.is_ipv6(), *ip));
+    if found.is_empty() {
+        found.push(Ipv4Addr::LOCALHOST.into());
+    }
+    found
+}
+
+fn distinct(addresses: impl Iterator<Item = SocketAddr>) -> Vec<SocketAddr> {
+    let mut all = Vec::new();
+    for address in addresses {
+        if all.len() < ADDRESSES_MAX && !all.contains(&address) {
+            all.push(address);
+        }
+    }
+    all
+}

@@ -1,0 +1,56 @@
+//! Congestion control and flow-control windows of a link. `docs/CONGESTION.md` has the design.
+
+mod controller;
+mod rate;
+mod samples;
+
+use crate::limit::{SEND_WINDOW_BYTES, STREAM_WINDOW_BYTES};
+use controller::{BdpController, DRAIN_PERIOD};
+use quinn::congestion::{Controller, ControllerFactory};
+use std::sync::Arc;
+use std::time::{Duration, Instant, SystemTime};
+
+/// Sets the congestion controller, the receive window of a stream and the send window.
+pub(crate) fn configure(transport: &mut quinn::TransportConfig) {
+    let wall = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+    let into_period = Duration::from_millis((wall.as_millis() % DRAIN_PERIOD.as_millis()) as u64);
+    configure_with(transport, Instant::now() + (DRAIN_PERIOD - into_period));
+}
+
+fn configure_with(transport: &mut quinn::TransportConfig, first_drain: Instant) {
+    transport
+        .congestion_controller_factory(Arc::new(Factory { first_drain }))
+        .stream_receive_window(STREAM_WINDOW_BYTES.into())
+        .send_window(SEND_WINDOW_BYTES);
+}
+
+/// Restarts the controller, because the connection uses another path or a dead path works again.
+///
+/// New packets may leave immediately, whatever is still in flight on the old path. This does not
+/// wake the connection: send something afterwards.
+pub(crate) fn on_path_change(connection: &quinn::Connection) {
+    restart(connection.congestion_state());
+}
+
+/// Restarts the live controller through a clone of it.
+fn restart(clone: Box<dyn Controller>) {
+    if let Ok(controller) = clone.into_any().downcast::<BdpController>() {
+        controller.request_restart();
+    }
+}
+
+struct Factory {
+    /// Aligned with the wall clock, so that flows which share a bottleneck drain it together.
+    first_drain: Instant,
+}
+
+impl ControllerFactory for Factory {
+    fn build(self: Arc<Self>, now: Instant, mtu: u16) -> Box<dyn Controller> {
+        Box::new(BdpController::new(now, mtu.into(), self.first_drain))
+    }
+}
+
+#[cfg(test)]
+mod harness;
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,143 @@
+//! Outgoing links. A dial races UDP, a relay and a tunnel; the later ones start only if UDP is slow.
+
+use crate::counters::count;
+use crate::hello::{self, close};
+use crate::limit::{DIAL_DEADLINE, DIAL_STAGGER, DIALS_MAX, RELAY_DIAL_DELAY, TUNNEL_DIAL_DELAY};
+use crate::linking::{handshake_done, linked, refused};
+use crate::net::Shared;
+use crate::tunnel::{self, Opened};
+use crate::{NetError, PeerAddress, endpoint, tls};
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use orbweave_model::NodeId;
+use orbweave_model::limit::ADDRESSES_MAX;
+use orbweave_paths::peer_address;
+use quinn::Connection;
+use std::net::SocketAddr;
+use std::sync::{Arc, PoisonError};
+use tokio::time::{sleep, timeout};
+use tracing::debug;
+
+/// The paths that a dial may use.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Via {
+    Udp,
+    AnyPath,
+}
+
+/// Starts a dial, unless one to this peer is running.
+pub(crate) fn start(shared: &Arc<Shared>, to: PeerAddress, via: Via) {
+    let mut dials = shared.dials.lock().unwrap_or_else(PoisonError::into_inner);
+    if dials.len() >= DIALS_MAX {
+        return count(&shared.counts.dials_dropped);
+    }
+    if dials.insert(to.node) {
+        let shared = Arc::clone(shared);
+        tokio::spawn(async move {
+            shared.stop.run_until_cancelled(dial(&shared, &to, via)).await;
+            shared.dials.lock().unwrap_or_else(PoisonError::into_inner).remove(&to.node);
+        });
+    }
+}
+
+async fn dial(shared: &Arc<Shared>, to: &PeerAddress, via: Via) {
+    if let Some(links) = &shared.options.emulated {
+        links.know(to.node, None, &to.addresses);
+    }
+    let received = |link: &crate::link::Link| link.connection.stats().udp_rx.datagrams;
+    let silent = shared.links.get(&to.node).map(|link| (received(&link), link));
+    let result = async {
+        let connection = connect(shared, to, via).await?;
+        if silent.is_some_and(|(before, link)| link.is_alive() && received(&link) > before) {
+            // The link recovered meanwhile. Replacing it would end its streams.
+            connection.close(close::SUPERSEDED.into(), b"superseded");
+            return Ok(());
+        }
+        handshake_done(shared, to.node, &connection);
+        let admitted = hello::dial(&connection, to.node, shared.me, &*shared.gate).await?;
+        linked(shared, connection, admitted, shared.id, None).await;
+        Ok(())
+    };
+    if let Err(error) = result.await {
+        // That TCP passes beside an emulated link means nothing.
+        if matches!(error, NetError::Unreachable { .. }) && shared.options.emulated.is_none() {
+            let (shared, to) = (Arc::clone(shared), to.clone());
+            tokio::spawn(async move { shared.tcp_only.look(&to).await });
+        }
+        refused(shared, to.node, error).await;
+    }
+}
+
+async fn connect(shared: &Shared, to: &PeerAddress, via: Via) -> Result<Connection, NetError> {
+    let udp = endpoint::connect(&shared.endpoint, to);
+    if via == Via::Udp || shared.options.is_scheduled {
+        return udp.await;
+    }
+    let mut udp_error = NetError::NoLink(to.node);
+    tokio::select! {
+        Ok(connection) = async { udp.await.map_err(|error| udp_error = error) } => Ok(connection),
+        Some(connection) = through_relay(shared, to) => Ok(connection),
+        Some(connection) = through_tunnel(shared, to) => Ok(connection),
+        else => Err(udp_error),
+    }
+}
+
+async fn through_relay(shared: &Shared, to: &PeerAddress) -> Option<Connection> {
+    sleep(RELAY_DIAL_DELAY).await;
+    shared.socket.with_paths(|paths, now| {
+        paths.seek(now, to.node);
+        if paths.addresses_of(to.node).is_empty() {
+            paths.set_peer_addresses(now, to.node, &to.addresses);
+        }
+    });
+    let route = async {
+        loop {
+            let found = shared.route_found.notified();
+            if shared.socket.with_paths(|paths, now| paths.has_route(now, to.node)) {
+                return;
+            }
+            found.await;
+        }
+    };
+    timeout(DIAL_DEADLINE, route).await.ok()?;
+    // The peer's own dial may have won meanwhile.
+    if shared.socket.with_paths(|paths, now| paths.path_of(now, to.node)).is_some_and(|p| p.rtt.is_some()) {
+        return None;
+    }
+    handshake(shared, to.node, peer_address(to.node)).await
+}
+
+async fn through_tunnel(shared: &Shared, to: &PeerAddress) -> Option<Connection> {
+    sleep(TUNNEL_DIAL_DELAY).await;
+    let tunnel = first_tunnel(shared, to).await?;
+    let connection = handshake(shared, to.node, tunnel.address).await?;
+    tunnel.keep();
+    Some(connection)
+}
+
+async fn handshake(shared: &Shared, peer: NodeId, address: SocketAddr) -> Option<Connection> {
+    let connected = endpoint::connect_one(&shared.endpoint, address, &tls::server_name(&peer)).await;
+    connected.inspect_err(|error| debug!(peer = %peer.short(), %error, "a handshake failed")).ok()
+}
+
+/// Opens a tunnel to whichever of the peer's addresses responds first.
+pub(crate) async fn first_tunnel(shared: &Shared, to: &PeerAddress) -> Option<Opened> {
+    if shared.options.emulated.is_some() {
+        return None;
+    }
+    let attempt = |(index, address): (u32, &SocketAddr)| {
+        let address = *address;
+        async move {
+            sleep(DIAL_STAGGER * index).await;
+            let opened = tunnel::open(&shared.socket, &shared.tls, Some(to.node), address).await;
+            opened.inspect_err(|error| debug!(peer = %to.node.short(), %address, %error, "no tunnel")).ok()
+        }
+    };
+    let mut attempts: FuturesUnordered<_> =
+        (0..).zip(&to.addresses).take(ADDRESSES_MAX).map(attempt).collect();
+    loop {
+        if let Some(tunnel) = attempts.next().await? {
+            return Some(tunnel);
+        }
+    }
+}

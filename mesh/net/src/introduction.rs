@@ -1,0 +1,84 @@
+//! Joining through a member, for an issuer that the joiner cannot reach.
+//!
+//! The joiner shows the member the hash of its token. Only if the issuer knows that hash does the member
+//! connect the two, for one bounded exchange. TLS between joiner and issuer hides the token from it.
+
+use crate::hello::{self, Introduction, PendingVerdict};
+use crate::limit::{HELLO_DEADLINE, INTRODUCTION_BYTES_MAX, JOIN_DEADLINE};
+use crate::net::Shared;
+use crate::stream::INTRODUCTION_KIND;
+use crate::{NetError, tls};
+use orbweave_model::Hash;
+use quinn::{Connection, RecvStream, SendStream};
+use std::io;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::time::timeout;
+
+/// The issuer's response to the hash of a token.
+const UNKNOWN: u8 = 0;
+const KNOWN: u8 = 1;
+
+/// The member's side.
+pub(crate) async fn relay(
+    shared: &Shared,
+    connection: &Connection,
+    request: Introduction,
+    (verdict, from_joiner): (PendingVerdict, RecvStream),
+) -> Result<(), NetError> {
+    let opened = timeout(HELLO_DEADLINE, ask_issuer(shared, request)).await;
+    let opened = opened.unwrap_or(Err("the ticket's issuer does not respond to it"));
+    let (to_issuer, from_issuer) = opened.map_err(|reason| hello::refuse(connection, reason))?;
+    let to_joiner = verdict.send_and_continue().await?;
+    let exchange = async {
+        tokio::join!(copy(from_joiner, to_issuer), copy(from_issuer, to_joiner));
+        // The joiner closes once it has the response.
+        connection.closed().await;
+    };
+    let _ = timeout(JOIN_DEADLINE + 2 * HELLO_DEADLINE, exchange).await;
+    Ok(())
+}
+
+async fn ask_issuer(
+    shared: &Shared,
+    request: Introduction,
+) -> Result<(SendStream, RecvStream), &'static str> {
+    const NO_LINK: &str = "it has no link to the ticket's issuer";
+    shared.options.relay_bytes_per_s.ok_or("it does not relay (--no-relay)")?;
+    let link = shared.links.get(&request.issuer).filter(|link| link.features.is_some()).ok_or(NO_LINK)?;
+    let (mut send, mut recv) = link.connection.open_bi().await.map_err(|_| NO_LINK)?;
+    let question = [&[INTRODUCTION_KIND][..], request.token_hash.as_bytes()].concat();
+    send.write_all(&question).await.map_err(|_| NO_LINK)?;
+    match recv.read_u8().await {
+        Ok(KNOWN) => Ok((send, recv)),
+        Ok(_) => Err("the issuer does not know this ticket, or it has expired"),
+        Err(_) => Err("the ticket's issuer is busy"),
+    }
+}
+
+async fn copy(from: RecvStream, mut to: SendStream) {
+    // Either end sees an error as the end of its stream.
+    let _ = tokio::io::copy(&mut from.take(INTRODUCTION_BYTES_MAX), &mut to).await;
+}
+
+/// The issuer's side.
+pub(crate) async fn serve(shared: &Shared, mut send: SendStream, mut recv: RecvStream) -> io::Result<()> {
+    let handshake = async {
+        let mut token_hash = [0; 32];
+        AsyncReadExt::read_exact(&mut recv, &mut token_hash).await?;
+        if !shared.gate.has_ticket(Hash(token_hash)).await {
+            send.write_u8(UNKNOWN).await?;
+            return Err(io::ErrorKind::PermissionDenied.into());
+        }
+        send.write_u8(KNOWN).await?;
+        shared.tls.accept(tokio::io::join(recv, send)).await
+    };
+    let mut stream = timeout(2 * HELLO_DEADLINE, handshake).await??;
+    let joiner = tls::peer_of_stream(stream.get_ref().1).ok_or(io::ErrorKind::InvalidData)?;
+    let exchange = async {
+        hello::serve_introduced(&mut stream, joiner, shared.me, &*shared.gate)
+            .await
+            .map_err(io::Error::other)?;
+        stream.shutdown().await
+    };
+    timeout(JOIN_DEADLINE + HELLO_DEADLINE, exchange).await?
+}

@@ -1,0 +1,376 @@
+//! The socket beneath quinn. It sends each packet on the path that [`Paths`] chose, and presents each
+//! received packet as coming from its connection's home address.
+
+use crate::limit::{INBOX_PACKETS_MAX, LINKS_MAX, UDP_BUFFER_BYTES};
+use crate::tunnel::Tunnels;
+use bytes::Bytes;
+use orbweave_model::Mono;
+use orbweave_paths::frame::OVERHEAD_BYTES;
+use orbweave_paths::{Output, Paths, Received, Route, is_frame, is_stand_in, is_tunnel};
+use quinn::udp::{RecvMeta, Transmit};
+use quinn::{AsyncUdpSocket, UdpPoller};
+use socket2::{Domain, Protocol, Type};
+use std::collections::{BTreeMap, VecDeque};
+use std::io::{self, IoSliceMut};
+use std::net::{IpAddr, SocketAddr, UdpSocket};
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, Waker};
+use std::time::{Duration, Instant};
+use tokio::sync::Notify;
+
+/// Removed interface addresses that are remembered.
+const REMOVED_MAX: usize = 64;
+/// The first bit of a QUIC packet with a long header.
+const LONG_HEADER: u8 = 0x80;
+
+/// One UDP socket and any number of tunnels, presented to quinn as one IPv6 socket.
+pub(crate) struct Socket {
+    udp: Arc<dyn AsyncUdpSocket>,
+    local: SocketAddr,
+    pub(crate) tunnels: Tunnels,
+    state: Mutex<State>,
+    /// Packets for quinn that did not arrive in its own buffers.
+    inbox: Mutex<Inbox>,
+    has_work: Notify,
+    started: Instant,
+}
+
+struct State {
+    paths: Paths,
+    /// When [`Socket::next_outputs`] wakes by itself.
+    armed: Option<Mono>,
+    /// The local address at which each neighbour reached this node. On a host with several, frames must
+    /// leave from it to pass the neighbour's firewall.
+    local_ips: BTreeMap<SocketAddr, IpAddr>,
+    /// quinn keeps sending from a connection's first local address, even after the host has lost it.
+    removed_ips: VecDeque<IpAddr>,
+}
+
+#[derive(Default)]
+struct Inbox {
+    packets: VecDeque<(SocketAddr, Bytes)>,
+    waker: Option<Waker>,
+}
+
+/// Binds a UDP socket. `::` takes IPv4 too, whatever the system's default is.
+pub(crate) fn bind_udp(address: SocketAddr) -> io::Result<UdpSocket> {
+    let socket = socket2::Socket::new(Domain::for_address(address), Type::DGRAM, Some(Protocol::UDP))?;
+    if address.is_ipv6() {
+        socket.set_only_v6(false)?;
+    }
+    // The system may cap it.
+    let _ = socket.set_recv_buffer_size(UDP_BUFFER_BYTES);
+    socket.bind(&address.into())?;
+    Ok(socket.into())
+}
+
+/// IPv4 addresses as such, and not mapped into IPv6.
+pub(crate) fn canonical(address: SocketAddr) -> SocketAddr {
+    match address.ip().to_canonical() {
+        ip @ IpAddr::V4(_) => SocketAddr::new(ip, address.port()),
+        IpAddr::V6(_) => address,
+    }
+}
+
+fn mapped(address: SocketAddr) -> SocketAddr {
+    match address {
+        SocketAddr::V4(v4) => SocketAddr::new(v4.ip().to_ipv6_mapped().into(), v4.port()),
+        SocketAddr::V6(_) => address,
+    }
+}
+
+impl Socket {
+    pub(crate) fn new(udp: Arc<dyn AsyncUdpSocket>, paths: Paths) -> io::Result<Arc<Self>> {
+        let state = State { paths, armed: None, local_ips: BTreeMap::new(), removed_ips: VecDeque::new() };
+        Ok(Arc::new(Self {
+            local: udp.local_addr()?,
+            udp,
+            tunnels: Tunnels::default(),
+            state: Mutex::new(state),
+            inbox: Mutex::default(),
+            has_work: Notify::new(),
+            started: Instant::now(),
+        }))
+    }
+
+    /// The address of the UDP socket.
+    pub(crate) fn local(&self) -> SocketAddr {
+        self.local
+    }
+
+    /// Calls the path machine, and wakes its task if that left work.
+    pub(crate) fn with_paths<T>(&self, call: impl FnOnce(&mut Paths, Mono) -> T) -> T {
+        self.with_state(|state, now| call(&mut state.paths, now))
+    }
+
+    fn with_state<T>(&self, call: impl FnOnce(&mut State, Mono) -> T) -> T {
+        let mut state = self.state();
+        let result = call(&mut state, self.now());
+        let is_sooner = state.paths.next_timeout().is_some_and(|due| state.armed.is_none_or(|at| due < at));
+        if is_sooner || state.paths.has_output() {
+            self.has_work.notify_one();
+        }
+        result
+    }
+
+    /// Runs the path machine's timers and sends its frames, until it has other outputs.
+    pub(crate) async fn next_outputs(&self) -> Vec<Output> {
+        loop {
+            let (mut outputs, wait) = {
+                let (mut state, now) = (self.state(), self.now());
+                state.paths.handle_timeout(now);
+                state.armed = state.paths.next_timeout();
+                let outputs: Vec<_> = std::iter::from_fn(|| state.paths.poll_output()).collect();
+                (outputs, state.armed.map_or(Duration::from_secs(3_600), |at| at.since(now)))
+            };
+            outputs.retain(|output| {
+                let Output::Send { to, frame } = output else { return true };
+                let local_ip = self.state().local_ips.get(to).copied();
+                // A probe that does not fit is lost, as on any network.
+                let _ = self.send(*to, frame, None, local_ip);
+                false
+            });
+            if !outputs.is_empty() {
+                return outputs;
+            }
+            let _ = tokio::time::timeout(wait, self.has_work.notified()).await;
+        }
+    }
+
+    /// Frames for `remote` leave from `local_ip`.
+    pub(crate) fn set_local_ip(&self, remote: SocketAddr, local_ip: Option<IpAddr>) {
+        self.state().set_local_ip(remote, local_ip);
+    }
+
+    /// The host's addresses changed.
+    pub(crate) fn handle_interface_change(&self, current: &[IpAddr], removed: &[IpAddr]) {
+        self.with_state(|state, now| {
+            state.local_ips.retain(|_, local| !removed.contains(&local.to_canonical()));
+            state.removed_ips.retain(|ip| !current.contains(ip));
+            removed.iter().for_each(|ip| state.removed_ips.push_front(*ip));
+            state.removed_ips.truncate(REMOVED_MAX);
+            state.paths.handle_network_change(now);
+        });
+    }
+
+    /// Takes a datagram that came through a tunnel.
+    pub(crate) fn receive_tunnelled(&self, tunnel: SocketAddr, datagram: &Bytes) {
+        if let Some((from, packet)) = self.unwrap(tunnel, None, datagram) {
+            self.enqueue(from, datagram.slice(packet));
+        }
+    }
+
+    /// Handles one datagram. Returns the source and the place of the QUIC packet in it, if that is for this node.
+    fn unwrap(
+        &self,
+        from: SocketAddr,
+        local_ip: Option<IpAddr>,
+        datagram: &[u8],
+    ) -> Option<(SocketAddr, std::ops::Range<usize>)> {
+        if !is_frame(datagram) {
+            self.with_paths(|paths, now| paths.handle_plain(now, from));
+            return Some((from, 0..datagram.len()));
+        }
+        let mut forwarded = None;
+        let delivered = self.with_state(|state, now| {
+            let received = state.paths.handle_frame(now, from, datagram);
+            if received != Received::Rejected {
+                state.set_local_ip(from, local_ip);
+            }
+            match received {
+                Received::Deliver { from, packet } => {
+                    let start = packet.as_ptr().addr() - datagram.as_ptr().addr();
+                    return Some((from, start..start + packet.len()));
+                }
+                Received::Forward { hop, packet } => {
+                    let mut frame = Vec::with_capacity(datagram.len());
+                    state.paths.seal(&hop, packet, &mut frame);
+                    forwarded = Some((hop.to, frame, state.local_ips.get(&hop.to).copied()));
+                }
+                Received::Rejected | Received::Consumed => {}
+            }
+            None
+        });
+        if let Some((to, frame, local_ip)) = forwarded {
+            // A full socket drops the packet, as a router does.
+            let _ = self.send(to, &frame, None, local_ip);
+        }
+        delivered
+    }
+
+    /// Replaces the datagrams in one of quinn's buffers by the QUIC packets in them.
+    fn unwrap_batch(&self, buffer: &mut [u8], meta: &mut RecvMeta) {
+        let (from, length, stride) = (canonical(meta.addr), meta.len, meta.stride.max(1));
+        if is_stand_in(from) {
+            meta.len = 0;
+            return;
+        }
+        if !buffer[..length].chunks(stride).any(is_frame) {
+            self.with_paths(|paths, now| paths.handle_plain(now, from));
+            meta.addr = mapped(from);
+            return;
+        }
+        let local_ip = meta.dst_ip;
+        *meta = RecvMeta::default();
+        for start in (0..length).step_by(stride) {
+            let datagram = &buffer[start..length.min(start + stride)];
+            let Some((source, packet)) = self.unwrap(from, local_ip, datagram) else { continue };
+            let packet = start + packet.start..start + packet.end;
+            if meta.len == 0 {
+                (meta.addr, meta.stride) = (mapped(source), packet.len());
+            }
+            // A batch has one source, and only its last packet may be shorter.
+            if meta.addr == mapped(source)
+                && packet.len() <= meta.stride
+                && meta.len.is_multiple_of(meta.stride)
+            {
+                buffer.copy_within(packet.clone(), meta.len);
+                meta.len += packet.len();
+            } else {
+                self.enqueue(source, Bytes::copy_from_slice(&buffer[packet]));
+            }
+        }
+    }
+
+    fn enqueue(&self, from: SocketAddr, packet: Bytes) {
+        let mut inbox = self.inbox.lock().unwrap_or_else(PoisonError::into_inner);
+        if inbox.packets.len() < INBOX_PACKETS_MAX {
+            inbox.packets.push_back((from, packet));
+            inbox.waker.iter().for_each(Waker::wake_by_ref);
+        }
+    }
+
+    /// Moves waiting packets into quinn's buffers. Returns how many.
+    fn drain_inbox(&self, cx: &Context<'_>, bufs: &mut [IoSliceMut<'_>], meta: &mut [RecvMeta]) -> usize {
+        let mut inbox = self.inbox.lock().unwrap_or_else(PoisonError::into_inner);
+        if !inbox.waker.as_ref().is_some_and(|waker| waker.will_wake(cx.waker())) {
+            inbox.waker = Some(cx.waker().clone());
+        }
+        let mut filled = 0;
+        for (buffer, meta) in bufs.iter_mut().zip(meta) {
+            let Some((from, packet)) = inbox.packets.pop_front() else { break };
+            let len = packet.len().min(buffer.len());
+            buffer[..len].copy_from_slice(&packet[..len]);
+            *meta = RecvMeta { addr: mapped(from), len, stride: len, ecn: None, dst_ip: None };
+            filled += 1;
+        }
+        filled
+    }
+
+    fn send(
+        &self,
+        to: SocketAddr,
+        contents: &[u8],
+        segment_size: Option<usize>,
+        src_ip: Option<IpAddr>,
+    ) -> io::Result<()> {
+        self.transmit(&Transmit { destination: to, ecn: None, contents, segment_size, src_ip })
+    }
+
+    fn transmit(&self, transmit: &Transmit<'_>) -> io::Result<()> {
+        let to = transmit.destination;
+        if is_tunnel(to) {
+            self.tunnels.send(to, transmit.contents.chunks(transmit.segment_size.unwrap_or(usize::MAX)));
+            return Ok(());
+        }
+        if is_stand_in(to) || transmit.contents.is_empty() || (self.local.is_ipv4() && to.is_ipv6()) {
+            return Ok(());
+        }
+        let destination = if self.local.is_ipv4() { to } else { mapped(to) };
+        self.udp.try_send(&Transmit { destination, ..*transmit })
+    }
+
+    fn now(&self) -> Mono {
+        Mono(0) + self.started.elapsed()
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl State {
+    fn set_local_ip(&mut self, remote: SocketAddr, local_ip: Option<IpAddr>) {
+        let Some(ip) = local_ip else { return };
+        if self.local_ips.insert(remote, ip).is_none() && self.local_ips.len() > 4 * LINKS_MAX {
+            // Entries in use return with the next frame.
+            self.local_ips.clear();
+        }
+    }
+}
+
+impl AsyncUdpSocket for Socket {
+    fn create_io_poller(self: Arc<Self>) -> Pin<Box<dyn UdpPoller>> {
+        Arc::clone(&self.udp).create_io_poller()
+    }
+
+    fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
+        let (to, contents) = (canonical(transmit.destination), transmit.contents);
+        let packets = contents.chunks(transmit.segment_size.unwrap_or(usize::MAX));
+        let is_handshake = contents.first().is_some_and(|first| first & LONG_HEADER != 0);
+        let mut frames = Vec::new();
+        let (route, src_ip) = self.with_state(|state, now| {
+            let route = state.paths.route(now, to, packets.len(), is_handshake);
+            let Route::Framed(hop) = &route else {
+                return (route, transmit.src_ip.filter(|ip| !state.removed_ips.contains(&ip.to_canonical())));
+            };
+            frames.reserve(contents.len() + packets.len() * OVERHEAD_BYTES);
+            packets.for_each(|packet| state.paths.seal(hop, packet, &mut frames));
+            (route, state.local_ips.get(&hop.to).copied())
+        });
+        match route {
+            Route::Plain => self.transmit(&Transmit { destination: to, src_ip, ..*transmit }),
+            Route::Framed(hop) => {
+                self.send(hop.to, &frames, transmit.segment_size.map(|size| size + OVERHEAD_BYTES), src_ip)
+            }
+            Route::Drop => Ok(()),
+        }
+    }
+
+    fn poll_recv(
+        &self,
+        cx: &mut Context<'_>,
+        bufs: &mut [IoSliceMut<'_>],
+        meta: &mut [RecvMeta],
+    ) -> Poll<io::Result<usize>> {
+        // The last buffer is left for UDP, so that tunnels cannot starve it.
+        let for_inbox = bufs.len().saturating_sub(1).max(1);
+        let queued = self.drain_inbox(cx, &mut bufs[..for_inbox], meta);
+        let (bufs, meta) = (&mut bufs[queued..], &mut meta[queued..]);
+        let received = if bufs.is_empty() { Poll::Pending } else { self.udp.poll_recv(cx, bufs, meta) };
+        match received {
+            Poll::Ready(Ok(count)) => {
+                for (buffer, meta) in bufs.iter_mut().zip(meta).take(count) {
+                    self.unwrap_batch(buffer, meta);
+                }
+                Poll::Ready(Ok(queued + count))
+            }
+            _ if queued > 0 => Poll::Ready(Ok(queued)),
+            other => other,
+        }
+    }
+
+    /// Always IPv6, or quinn would refuse to dial stand-in addresses.
+    fn local_addr(&self) -> io::Result<SocketAddr> {
+        Ok(mapped(self.local))
+    }
+
+    fn max_transmit_segments(&self) -> usize {
+        self.udp.max_transmit_segments()
+    }
+
+    fn max_receive_segments(&self) -> usize {
+        self.udp.max_receive_segments()
+    }
+
+    fn may_fragment(&self) -> bool {
+        self.udp.may_fragment()
+    }
+}
+
+impl std::fmt::Debug for Socket {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Socket").field("local", &self.local).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,204 @@
+//! The TCP fallback: datagrams as WebSocket messages over TLS, with both ends pinned by node key.
+//!
+//! A tunnel has a stand-in address and carries whatever a UDP socket would: QUIC packets and frames.
+
+mod tcp;
+
+pub(crate) use tcp::listen;
+
+use crate::limit::{
+    HELLO_DEADLINE, TUNNEL_DATAGRAM_BYTES_MAX, TUNNEL_IDLE_TIMEOUT, TUNNEL_QUEUE_PACKETS,
+    TUNNELS_PER_PEER_MAX,
+};
+use crate::socket::Socket;
+use crate::tls::{self, Tls};
+use crate::traversal::Failure;
+use bytes::Bytes;
+use futures::{SinkExt, StreamExt};
+use orbweave_model::NodeId;
+use orbweave_paths::tunnel_address;
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
+use tokio::sync::{OwnedSemaphorePermit, mpsc};
+use tokio::time::{Instant, timeout};
+use tokio_websockets::{ClientBuilder, Limits, Message, ServerBuilder, WebSocketStream};
+use tracing::debug;
+
+const PATH: &str = "/orbweave/1";
+/// How often a tunnel checks that it is still used, by a linked peer.
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// Datagrams written before a flush.
+const BATCH: usize = 32;
+
+/// The open tunnels. Removing one closes it.
+#[derive(Default)]
+pub(crate) struct Tunnels {
+    open: Mutex<BTreeMap<SocketAddr, (NodeId, mpsc::Sender<Bytes>)>>,
+    opened: AtomicU64,
+}
+
+impl Tunnels {
+    /// Queues datagrams. A full queue drops them, so that QUIC's congestion control sees the loss.
+    pub(crate) fn send<'a>(&self, tunnel: SocketAddr, datagrams: impl Iterator<Item = &'a [u8]>) {
+        if let Some((_, queue)) = self.open().get(&tunnel) {
+            datagrams.for_each(|datagram| drop(queue.try_send(Bytes::copy_from_slice(datagram))));
+        }
+    }
+
+    pub(crate) fn close_all(&self) {
+        self.open().clear();
+    }
+
+    fn insert(&self, peer: NodeId, queue: mpsc::Sender<Bytes>) -> SocketAddr {
+        let address = tunnel_address(self.opened.fetch_add(1, Ordering::Relaxed));
+        let mut open = self.open();
+        let of_peer: Vec<_> = open.iter().filter(|(_, (node, _))| *node == peer).map(|(at, _)| *at).collect();
+        if of_peer.len() >= TUNNELS_PER_PEER_MAX {
+            open.remove(&of_peer[0]);
+        }
+        open.insert(address, (peer, queue));
+        address
+    }
+
+    fn open(&self) -> MutexGuard<'_, BTreeMap<SocketAddr, (NodeId, mpsc::Sender<Bytes>)>> {
+        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// A tunnel that this node opened. Dropping it closes it, unless it is kept.
+pub(crate) struct Opened {
+    pub(crate) address: SocketAddr,
+    socket: Option<Arc<Socket>>,
+}
+
+impl Opened {
+    /// Leaves the tunnel open for as long as it is used.
+    pub(crate) fn keep(mut self) -> SocketAddr {
+        self.socket = None;
+        self.address
+    }
+}
+
+impl Drop for Opened {
+    fn drop(&mut self) {
+        if let Some(socket) = &self.socket {
+            socket.tunnels.open().remove(&self.address);
+        }
+    }
+}
+
+/// Opens a tunnel to `address`. With `expected`, any other node there is an error.
+pub(crate) async fn open(
+    socket: &Arc<Socket>,
+    tls: &Tls,
+    expected: Option<NodeId>,
+    address: SocketAddr,
+) -> Result<Opened, Failure> {
+    let stream = tcp::connect(address).await?;
+    let handshake = async {
+        let stream = tls.connect(expected, stream).await?;
+        let peer = tls::peer_of_stream(stream.get_ref().1).ok_or(std::io::ErrorKind::InvalidData)?;
+        let uri = format!("wss://{}{PATH}", tls::server_name(&peer));
+        let client = ClientBuilder::new().uri(&uri).map_err(std::io::Error::other)?.limits(limits());
+        let (websocket, _) = client.connect_on(stream).await.map_err(std::io::Error::other)?;
+        Ok::<_, std::io::Error>((peer, websocket))
+    };
+    let done = timeout(HELLO_DEADLINE, handshake).await.map_err(|_| Failure::Timeout)?;
+    let (peer, websocket) = done.map_err(|error| {
+        Failure::Other(format!("connected, but no Orbweave TCP fallback responds there ({error})"))
+    })?;
+    Ok(Opened { address: start(socket, peer, websocket, None), socket: Some(Arc::clone(socket)) })
+}
+
+/// Serves an incoming connection. `permit` is held until its peer is linked.
+pub(crate) async fn accept(socket: &Arc<Socket>, tls: &Tls, stream: TcpStream, permit: OwnedSemaphorePermit) {
+    let handshake = async {
+        stream.set_nodelay(true)?;
+        let stream = tls.accept(stream).await?;
+        let peer = tls::peer_of_stream(stream.get_ref().1).ok_or(std::io::ErrorKind::InvalidData)?;
+        let server = ServerBuilder::new().limits(limits());
+        let (_, websocket) = server.accept(stream).await.map_err(std::io::Error::other)?;
+        Ok::<_, std::io::Error>((peer, websocket))
+    };
+    match timeout(HELLO_DEADLINE, handshake).await {
+        Ok(Ok((peer, websocket))) => drop(start(socket, peer, websocket, Some(permit))),
+        Ok(Err(error)) => debug!(%error, "a tunnel handshake failed"),
+        Err(_) => debug!("a tunnel handshake timed out"),
+    }
+}
+
+fn limits() -> Limits {
+    Limits::default().max_payload_len(Some(TUNNEL_DATAGRAM_BYTES_MAX))
+}
+
+fn start<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
+    socket: &Arc<Socket>,
+    peer: NodeId,
+    websocket: WebSocketStream<S>,
+    permit: Option<OwnedSemaphorePermit>,
+) -> SocketAddr {
+    let (queue, outgoing) = mpsc::channel(TUNNEL_QUEUE_PACKETS);
+    let (address, socket) = (socket.tunnels.insert(peer, queue), Arc::clone(socket));
+    tokio::spawn(async move {
+        let ended = carry(&socket, (peer, address), websocket, outgoing, permit).await;
+        debug!(peer = %peer.short(), ?ended, "a tunnel closed");
+        socket.tunnels.open().remove(&address);
+        socket.with_paths(|paths, now| paths.handle_tunnel_closed(now, peer, address));
+    });
+    address
+}
+
+async fn carry<S: AsyncRead + AsyncWrite + Unpin>(
+    socket: &Socket,
+    (peer, address): (NodeId, SocketAddr),
+    websocket: WebSocketStream<S>,
+    mut outgoing: mpsc::Receiver<Bytes>,
+    mut permit: Option<OwnedSemaphorePermit>,
+) -> Result<(), tokio_websockets::Error> {
+    let (mut sink, mut stream) = websocket.split();
+    let received = AtomicU64::new(0);
+    let write = async {
+        let mut batch = Vec::new();
+        while outgoing.recv_many(&mut batch, BATCH).await > 0 {
+            for datagram in batch.drain(..) {
+                sink.feed(Message::binary(datagram)).await?;
+            }
+            sink.flush().await?;
+        }
+        Ok(())
+    };
+    let read = async {
+        // Anything else ends the tunnel: responses to pings would queue up without a limit.
+        while let Some(message) = stream.next().await.transpose()?.filter(Message::is_binary) {
+            received.fetch_add(1, Ordering::Relaxed);
+            socket.receive_tunnelled(address, &message.into_payload().into());
+            tokio::task::coop::consume_budget().await;
+        }
+        Ok(())
+    };
+    let expire = async {
+        let (mut used, mut linked) = (Instant::now(), Instant::now());
+        while used.min(linked).elapsed() < TUNNEL_IDLE_TIMEOUT && socket.tunnels.open().contains_key(&address)
+        {
+            tokio::time::sleep(CHECK_INTERVAL).await;
+            if received.swap(0, Ordering::Relaxed) > 0 {
+                used = Instant::now();
+            }
+            if socket.with_paths(|paths, now| paths.path_of(now, peer).is_some()) {
+                linked = Instant::now();
+                drop(permit.take());
+            }
+        }
+        Ok(())
+    };
+    tokio::select! {
+        ended = write => ended,
+        ended = read => ended,
+        ended = expire => ended,
+    }
+}

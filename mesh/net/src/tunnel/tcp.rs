@@ -1,0 +1,91 @@
+//! TCP connections for tunnels, through an HTTP CONNECT proxy where the environment names one.
+
+use crate::limit::DIAL_DEADLINE;
+use crate::traversal::Failure;
+use futures::FutureExt;
+use futures::future::select_ok;
+use http::Uri;
+use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::client::legacy::connect::proxy::Tunnel;
+use hyper_util::client::proxy::matcher::{Intercept, Matcher};
+use socket2::{Domain, Protocol, Type};
+use std::io::{self, ErrorKind};
+use std::net::SocketAddr;
+use std::sync::LazyLock;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::time::timeout;
+use tower_service::Service;
+
+/// `HTTPS_PROXY`, `ALL_PROXY` and `NO_PROXY`.
+static PROXIES: LazyLock<Matcher> = LazyLock::new(Matcher::from_env);
+const BACKLOG: i32 = 128;
+
+/// Listens for tunnels. `::` takes IPv4 too.
+pub(crate) fn listen(address: SocketAddr) -> io::Result<TcpListener> {
+    let socket = socket2::Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
+    if address.is_ipv6() {
+        socket.set_only_v6(false)?;
+    }
+    socket.set_reuse_address(true)?;
+    socket.set_nonblocking(true)?;
+    socket.bind(&address.into())?;
+    socket.listen(BACKLOG)?;
+    TcpListener::from_std(socket.into())
+}
+
+/// Connects through the proxy, if there is one. A private address may be on this side of it, and is
+/// also tried directly.
+pub(super) async fn connect(address: SocketAddr) -> Result<TcpStream, Failure> {
+    let direct = async { TcpStream::connect(address).await.map_err(failure) };
+    let connecting = async {
+        match proxy_for(address) {
+            None => direct.await,
+            Some((proxy, target)) if crate::addresses::is_private(address.ip()) => {
+                Ok(select_ok([direct.boxed(), connect_through(proxy, target).boxed()]).await?.0)
+            }
+            Some((proxy, target)) => connect_through(proxy, target).await,
+        }
+    };
+    let timed_out = |_| match proxy_for(address) {
+        Some(_) => Failure::Proxy("it did not connect in time".to_owned()),
+        None => Failure::Timeout,
+    };
+    let stream = timeout(DIAL_DEADLINE, connecting).await.map_err(timed_out)??;
+    stream.set_nodelay(true).map_err(failure)?;
+    Ok(stream)
+}
+
+fn proxy_for(address: SocketAddr) -> Option<(Intercept, Uri)> {
+    let target: Uri = format!("https://{address}").parse().ok().filter(|_| !address.ip().is_loopback())?;
+    Some((PROXIES.intercept(&target)?, target))
+}
+
+async fn connect_through(proxy: Intercept, target: Uri) -> Result<TcpStream, Failure> {
+    if proxy.uri().scheme_str() != Some("http") {
+        return Err(Failure::Proxy(format!("{} is not supported; use an http:// proxy", proxy.uri())));
+    }
+    let mut tunnel = Tunnel::new(proxy.uri().clone(), HttpConnector::new());
+    if let Some(credentials) = proxy.basic_auth() {
+        tunnel = tunnel.with_auth(credentials.clone());
+    }
+    match tunnel.call(target).await {
+        Ok(stream) => Ok(stream.into_inner()),
+        Err(error) => {
+            let causes =
+                std::iter::successors(Some(&error as &dyn std::error::Error), |error| error.source());
+            let cause = causes.last().map(ToString::to_string).unwrap_or_default();
+            Err(Failure::Proxy(format!("{}: {cause}", proxy.uri())))
+        }
+    }
+}
+
+fn failure(error: io::Error) -> Failure {
+    match error.kind() {
+        ErrorKind::ConnectionRefused => Failure::Refused,
+        ErrorKind::TimedOut => Failure::Timeout,
+        ErrorKind::NetworkUnreachable | ErrorKind::HostUnreachable | ErrorKind::AddrNotAvailable => {
+            Failure::NoRoute
+        }
+        _ => Failure::Other(error.to_string()),
+    }
+}

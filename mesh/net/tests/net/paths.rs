@@ -1,0 +1,153 @@
+//! Relays, tunnels and introductions between real endpoints.
+
+use crate::common::{DEADLINE, Node, link, secret, start, start_over, until};
+use orbweave_links::{LinkLine, Member, Plan};
+use orbweave_model::{Hash, NodeId, Wall};
+use orbweave_net::traversal::{self, Failure, JoinError, Joined, PathKind};
+use orbweave_net::{EmulatedLinks, NetEvent, PeerAddress, StreamKind};
+use std::net::SocketAddr;
+use tokio::net::{TcpListener, TcpStream};
+
+/// All links work, except between these pairs of nodes.
+fn plan(cuts: &[(u8, u8)]) -> Plan {
+    let cut = |(a, b): &(u8, u8)| LinkLine {
+        between: vec![format!("node-{a}"), format!("node-{b}")],
+        contacts: Some(Vec::new()),
+        ..LinkLine::default()
+    };
+    let default =
+        LinkLine { delay_ms: Some(2), jitter_ms: Some(0), loss_ppm: Some(0), ..LinkLine::default() };
+    Plan { default, links: cuts.iter().map(cut).collect(), ..Plan::default() }
+}
+
+/// Nodes 1 to 4 on emulated links.
+async fn four(cuts: &[(u8, u8)]) -> ([Node; 4], impl Fn(&[(u8, u8)]) + use<>) {
+    let (mut nodes, mut all) = (Vec::new(), Vec::new());
+    for n in 1..=4 {
+        let links = |id| EmulatedLinks::new(Member { id, name: format!("node-{n}") }, plan(cuts), Wall(0));
+        let (node, links) = start_over(n, links).await;
+        nodes.push(node);
+        all.push(links);
+    }
+    for (n, node) in (1..).zip(&nodes) {
+        all.iter().for_each(|links| links.know(node.id, Some(&format!("node-{n}")), &[node.address]));
+    }
+    let set_cuts = move |cuts: &[(u8, u8)]| all.iter().for_each(|links| links.follow(plan(cuts)));
+    (nodes.try_into().ok().expect("four nodes"), set_cuts)
+}
+
+fn path(from: &Node, to: NodeId) -> Option<PathKind> {
+    from.net.paths().peers.iter().find(|path| path.peer == to).map(|path| path.path)
+}
+
+/// A TCP port that leads to the node. UDP to it reaches nobody.
+async fn tcp_forwarder(to: SocketAddr) -> SocketAddr {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let address = listener.local_addr().expect("an address");
+    tokio::spawn(async move {
+        while let Ok((mut client, _)) = listener.accept().await {
+            tokio::spawn(async move {
+                tokio::io::copy_bidirectional(&mut client, &mut TcpStream::connect(to).await?).await
+            });
+        }
+    });
+    address
+}
+
+async fn join(issuer: NodeId, at: SocketAddr, known: &[u8], request: &[u8]) -> Result<Joined, JoinError> {
+    traversal::join(&secret(9), issuer, &[at], Hash::of(known), |_| Ok(()), request.to_vec()).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_stream_lasts_through_two_relays_and_a_direct_path() {
+    let ([mut a, mut b, mut c, mut d], set_cuts) = four(&[(1, 4), (1, 3)]).await;
+    link(&mut a, &mut b).await;
+    link(&mut d, &mut b).await;
+    link(&mut d, &mut c).await;
+    link(&mut a, &mut d).await;
+    link(&mut a, &mut c).await;
+    let (mut send, _recv) = a.net.open(d.id, StreamKind::Sync).await.expect("a stream");
+    send.write_all(b"!").await.expect("written");
+    let mut recv =
+        d.wait("stream", |e| if let NetEvent::Stream { recv, .. } = e { Some(recv) } else { None }).await;
+    recv.read_exact(&mut [0]).await.expect("read");
+
+    let payload: Vec<u8> = (0..1_000_000_u32).map(|n| (n % 251) as u8).collect();
+    let stages: [(&[(u8, u8)], PathKind); 4] = [
+        (&[(1, 4), (1, 3)], PathKind::Relayed { via: b.id, hops: 1 }),
+        (&[(1, 4), (2, 4)], PathKind::Relayed { via: c.id, hops: 1 }),
+        (&[], PathKind::Direct(d.address)),
+        (&[(1, 4), (3, 4)], PathKind::Relayed { via: b.id, hops: 1 }),
+    ];
+    for (cuts, expected) in stages {
+        set_cuts(cuts);
+        let mut received = vec![0; payload.len()];
+        let transfer = async { tokio::try_join!(send.write_all(&payload), recv.read_exact(&mut received)) };
+        tokio::time::timeout(DEADLINE, transfer).await.expect("in time").expect("the same stream");
+        assert!(received == payload);
+        until("the path is the best one", || path(&a, d.id) == Some(expected)).await;
+    }
+    assert!(b.net.paths().relayed_bytes > 2_000_000);
+    assert_eq!(a.net.address(d.id), None, "a stand-in address never leaves the crate");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_link_starts_over_tcp_where_udp_is_lost_and_moves_to_udp() {
+    let (mut a, mut b) = (start(1).await, start(2).await);
+    a.net.dial(PeerAddress { node: b.id, addresses: vec![tcp_forwarder(b.address).await] });
+    a.wait_up(b.id).await;
+    b.wait_up(a.id).await;
+    assert_eq!((path(&a, b.id), path(&b, a.id)), (Some(PathKind::Tcp), Some(PathKind::Tcp)));
+
+    // libp2p has no connection, so the link carries the gossip.
+    let mut gossip =
+        Box::pin(b.wait("gossip", |e| if let NetEvent::Gossip { bytes } = e { Some(bytes) } else { None }));
+    let publish = async {
+        loop {
+            a.net.publish("a record".into());
+            tokio::time::sleep(std::time::Duration::from_millis(50)).await;
+        }
+    };
+    assert_eq!(tokio::select! { bytes = &mut gossip => bytes, never = publish => never }, "a record");
+    drop(gossip);
+
+    a.net.set_peer_addresses(b.id, &[b.address]);
+    until("a uses UDP", || path(&a, b.id) == Some(PathKind::Direct(b.address))).await;
+    until("b uses UDP", || path(&b, a.id) == Some(PathKind::Direct(a.address))).await;
+    assert!(a.net.send_datagram(b.id, "over UDP".into()));
+    b.wait("datagram", |e| matches!(e, NetEvent::Datagram { .. }).then_some(())).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_tunnel_is_pinned_to_the_expected_key() {
+    let other = start(2).await;
+    let at = [tcp_forwarder(other.address).await];
+    let join = async |node| orbweave_net::join(&secret(9), node, &at, |_| Ok(()), b"token".to_vec()).await;
+    assert!(join(other.id).await.is_ok());
+    let error = join(secret(3).node_id()).await.expect_err("another key").to_string();
+    assert!(error.contains("invalid peer certificate"), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_introduces_only_joiners_whose_ticket_the_issuer_knows() {
+    let (mut issuer, mut member) = (start(1).await, start(2).await);
+    let other_node = |result: Result<Joined, JoinError>| match result {
+        Err(JoinError::Unreachable(mut attempts)) => attempts.remove(0).udp,
+        other => panic!("{other:?}"),
+    };
+    let unlinked = other_node(join(issuer.id, member.address, b"token", b"token").await);
+    assert_eq!(unlinked, Failure::OtherNode("it has no link to the ticket's issuer".into()));
+    link(&mut issuer, &mut member).await;
+    assert_eq!(issuer.net.ticket_addresses(), [issuer.address, member.address]);
+
+    for at in [member.address, tcp_forwarder(member.address).await] {
+        let joined = join(issuer.id, at, b"token", b"token").await.expect("a certificate");
+        assert_eq!(joined.response, secret(9).node_id().as_bytes(), "the issuer saw the joiner's own key");
+        assert_eq!(joined.relay, Some(PeerAddress { node: member.id, addresses: vec![at] }));
+    }
+    let used_up = join(issuer.id, member.address, b"token", b"old token").await.expect_err("refused");
+    assert_eq!(used_up.to_string(), "refused: by the peer: this token was used up");
+    let unknown = other_node(join(issuer.id, member.address, b"guess", b"token").await);
+    assert_eq!(unknown, Failure::OtherNode("the issuer does not know this ticket, or it has expired".into()));
+    assert_eq!(member.net.peers(), [issuer.id]);
+}

@@ -1,0 +1,54 @@
+//! Path selection beneath QUIC: direct, hole-punched, through a TCP tunnel, or relayed by members.
+//!
+//! [`Paths`] is a sans-IO state machine. A driver passes every packet through it, drains
+//! [`Paths::poll_output`] after each call, and calls [`Paths::handle_timeout`] at
+//! [`Paths::next_timeout`]. The crate serves Orbweave's own crates and has no stable API.
+//!
+//! QUIC knows a connection by one remote address, its *home*: the UDP address or the
+//! [tunnel](tunnel_address) on which the handshake ran, or the [peer's stand-in](peer_address) if the
+//! handshake was relayed. While the home works, packets travel unchanged and nothing is probed. On any
+//! other path they travel in [frames](frame), which each hop authenticates.
+//!
+//! | the driver | calls |
+//! |---|---|
+//! | sends QUIC packets | [`Paths::route`], then [`Paths::seal`] for each packet if they need frames |
+//! | receives a datagram | [`Paths::handle_frame`] if [`is_frame`], otherwise [`Paths::handle_plain`] |
+//! | dials, and gets no quick response | [`Paths::seek`]; after [`Output::Dial`] it dials [`peer_address`] |
+//! | completes a handshake | [`Paths::handle_handshake`] |
+//! | admits or loses a link | [`Paths::handle_link_up`], [`Paths::handle_link_down`] |
+//!
+//! ```
+//! use orbweave_model::{Mono, NodeId};
+//! use orbweave_paths::{Config, LinkInfo, Paths, Route};
+//! use orbweave_trust::SecretKey;
+//!
+//! let key = SecretKey::from_bytes([1; 32]);
+//! let mut paths = Paths::new(Config { key, boot: 1, seed: [0; 32], relay_bytes_per_s: None });
+//! let home = "192.0.2.7:8081".parse().expect("an address");
+//! let rtt = std::time::Duration::from_millis(20);
+//! let link = LinkInfo { peer: NodeId([2; 32]), boot: 7, home, rtt, accepted: false, session: None };
+//! paths.handle_link_up(Mono(0), link);
+//! assert_eq!(paths.route(Mono(0), home, 1, false), Route::Plain);
+//! ```
+
+#![doc(hidden)]
+
+mod address;
+mod bucket;
+pub mod frame;
+pub mod message;
+mod observed;
+mod paths;
+mod peer;
+mod probing;
+mod relay;
+mod report;
+mod responses;
+mod session;
+
+pub use address::{is_stand_in, is_tunnel, peer_address, tunnel_address};
+pub use frame::is_frame;
+pub use observed::Nat;
+pub use paths::{Config, Hop, LinkInfo, Output, Paths, Route, SessionInfo};
+pub use relay::Received;
+pub use report::{PathKind, PeerPath, Reason, Totals};

@@ -1,0 +1,122 @@
+//! Probes and their responses. CBOR maps with integer keys; unknown keys are skipped.
+
+use minicbor::bytes::ByteVec;
+use minicbor::{Decode, Encode};
+use orbweave_model::limit::ADDRESSES_MAX;
+use orbweave_model::{NodeId, PublicKey, Signature, wire};
+use orbweave_trust::{SecretKey, Strict};
+use std::net::SocketAddr;
+
+/// The largest encoded message.
+const BYTES_MAX: usize = 1_024;
+
+/// The payload of a control frame. Exactly one field is set.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
+#[cbor(map)]
+pub struct Message {
+    /// A probe.
+    #[n(0)]
+    pub ping: Option<Ping>,
+    /// The response to a direct probe.
+    #[n(1)]
+    pub pong: Option<Pong>,
+    /// The response to a relayed probe.
+    #[n(2)]
+    pub signed_pong: Option<SignedPong>,
+}
+
+/// Tests one path.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+#[cbor(map)]
+pub struct Ping {
+    /// Identifies the probe.
+    #[n(0)]
+    pub nonce: u64,
+    /// Asks the receiver to probe too: it verifies its own direction, and opens its NAT.
+    #[n(1)]
+    pub wants_probes: bool,
+}
+
+/// The response to a direct probe. The frame authenticates it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+#[cbor(map)]
+pub struct Pong {
+    /// The probe's nonce.
+    #[n(0)]
+    pub nonce: u64,
+    /// The probe's source address, if it came over UDP.
+    #[n(1)]
+    pub observed: Option<SocketAddr>,
+    /// Whether QUIC accepts unframed packets from there.
+    #[n(2)]
+    pub is_home: bool,
+}
+
+/// An encoded [`RelayedPong`], signed so that no relay can make a dead node look alive.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+#[cbor(map)]
+pub struct SignedPong {
+    /// The signed bytes.
+    #[n(0)]
+    pub body: ByteVec,
+    /// The responder's signature.
+    #[n(1)]
+    pub signature: Signature,
+}
+
+/// The response to a relayed probe.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+#[cbor(map)]
+pub struct RelayedPong {
+    /// The probe's nonce.
+    #[n(0)]
+    pub nonce: u64,
+    /// Identifies the responder's process, if it has a link to the prober.
+    #[n(1)]
+    pub boot: Option<u64>,
+    /// Relays that the probe passed.
+    #[n(2)]
+    pub hops: u8,
+    /// Whether one of them does not relay data.
+    #[n(3)]
+    pub is_refused: bool,
+    /// The short id of the last relay, which reaches the responder directly.
+    #[n(4)]
+    pub last_relay: u64,
+    /// Addresses at which the responder may be reachable.
+    #[n(5)]
+    pub addresses: Vec<SocketAddr>,
+}
+
+impl Message {
+    /// The bytes on the wire.
+    pub fn encode(&self) -> Vec<u8> {
+        wire::encode(self)
+    }
+
+    /// `None` if the bytes are malformed or too long.
+    pub fn decode(bytes: &[u8]) -> Option<Self> {
+        wire::decode_open("a path probe", bytes, BYTES_MAX).ok()
+    }
+}
+
+impl RelayedPong {
+    /// Signs the response.
+    pub fn sign(&self, key: &SecretKey) -> SignedPong {
+        let body = wire::encode(self);
+        SignedPong { signature: key.sign_path_probe(&body), body: body.into() }
+    }
+}
+
+impl SignedPong {
+    /// Decodes the body without checking the signature.
+    pub fn unverified(&self) -> Option<RelayedPong> {
+        let pong: RelayedPong = wire::decode_open("a probe response", &self.body, BYTES_MAX).ok()?;
+        (pong.addresses.len() <= ADDRESSES_MAX).then_some(pong)
+    }
+
+    /// Whether `node` signed the body.
+    pub fn is_signed_by(&self, node: NodeId) -> bool {
+        Strict::check_path_probe(&PublicKey(node.0), &self.body, &self.signature)
+    }
+}

@@ -1,0 +1,251 @@
+//! Incoming frames: authentication, delivery, and forwarding for other members.
+
+use crate::address::ShortId;
+use crate::bucket::Bucket;
+use crate::frame::{HOPS_MAX, Header, Kind};
+use crate::message::Message;
+use crate::paths::{Hop, Paths};
+use crate::peer::{Health, Path};
+use orbweave_model::Mono;
+use orbweave_model::limit::MEMBERS_MAX;
+use rand::seq::SliceRandom;
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+/// Source addresses remembered for one neighbour.
+const SOURCES_MAX: usize = 4;
+const ROUTES_MAX: usize = 4 * MEMBERS_MAX;
+/// Three of QUIC's keep-alive intervals.
+const ROUTE_TTL: Duration = Duration::from_secs(45);
+const ROUTE_RECENT: Duration = Duration::from_secs(3);
+/// Packets up to this size (heartbeats, acknowledgements, small calls) may use the reserve of a data budget.
+const SMALL_PACKET_BYTES: usize = 400;
+const RESERVE_BYTES: usize = 16 * 1024;
+const BURST_BYTES_MIN: u64 = 64 * 1024;
+/// Probes and responses accepted from one neighbour.
+const CONTROL_BYTES_PER_S: u64 = 128 * 1024;
+/// A probe for an unknown node goes to this many neighbours in other zones, during its first hops.
+const FAN_OUT: usize = 4;
+const FAN_OUT_HOPS: u8 = 2;
+
+/// What to do with a frame.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Received<'a> {
+    /// Nothing: it failed authentication.
+    Rejected,
+    /// Nothing more: it was a probe, or it was dropped.
+    Consumed,
+    /// Pass the packet to QUIC as if it came from this address.
+    Deliver {
+        /// The home address of its connection.
+        from: SocketAddr,
+        /// The QUIC packet.
+        packet: &'a [u8],
+    },
+    /// [Seal](Paths::seal) the packet for the next hop, and send it.
+    Forward {
+        /// The next hop.
+        hop: Hop,
+        /// The QUIC packet, encrypted end to end.
+        packet: &'a [u8],
+    },
+}
+
+/// The neighbour from which a node's frames last came. Serves nodes without a working link.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct LearnedRoute {
+    pub via: ShortId,
+    pub is_refused: bool,
+    at: Mono,
+    /// The neighbour of the very last frame, refused or not, and its time.
+    latest: (ShortId, Mono),
+}
+
+impl LearnedRoute {
+    pub fn is_recent(&self, now: Mono) -> bool {
+        now.since(self.at) < ROUTE_RECENT
+    }
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Routes(BTreeMap<ShortId, LearnedRoute>);
+
+impl Routes {
+    pub fn get(&self, now: Mono, node: ShortId) -> Option<LearnedRoute> {
+        self.0.get(&node).copied().filter(|route| now.since(route.at) < ROUTE_TTL)
+    }
+
+    pub fn learn(&mut self, now: Mono, node: ShortId, via: ShortId, is_refused: bool) {
+        if let Some(route) = self.0.get_mut(&node) {
+            if is_refused && !route.is_refused && route.is_recent(now) {
+                route.latest = (via, now);
+                return;
+            }
+        } else if self.0.len() >= ROUTES_MAX {
+            // Routes in use return with the next frame.
+            self.0.clear();
+        }
+        self.0.insert(node, LearnedRoute { via, is_refused, at: now, latest: (via, now) });
+    }
+}
+
+pub(crate) fn data_budget(bytes_per_s: Option<u64>) -> Bucket {
+    let rate = bytes_per_s.unwrap_or(0);
+    Bucket::new(rate, (rate / 8).max(BURST_BYTES_MIN))
+}
+
+pub(crate) fn control_budget() -> Bucket {
+    Bucket::new(CONTROL_BYTES_PER_S, CONTROL_BYTES_PER_S)
+}
+
+impl Paths {
+    /// Handles a frame from a UDP address or a tunnel. Only frames sealed by a linked peer have any effect.
+    pub fn handle_frame<'a>(&mut self, now: Mono, from: SocketAddr, frame: &'a [u8]) -> Received<'a> {
+        let Some((header, payload)) = Header::parse(frame) else { return Received::Rejected };
+        let sender = if header.hops == 0 { Some(header.source) } else { self.sources.get(&from).copied() };
+        let Some((sender, link)) = sender.and_then(|id| Some((id, self.link_mut(id)?))) else {
+            return Received::Rejected;
+        };
+        if !link.sessions.iter_mut().any(|session| session.accept(frame)) {
+            return Received::Rejected;
+        }
+        let is_control = header.kind == Kind::Control;
+        if (is_control && !link.control_budget.take(now, frame.len(), 0)) || header.source == self.me {
+            return Received::Consumed;
+        }
+        if self.add_source(sender, from) {
+            self.handle_new_source(now, sender, from);
+        }
+        if header.hops > 0 {
+            self.routes.learn(now, header.source, sender, header.is_refused);
+        }
+        if is_control {
+            match Message::decode(payload) {
+                Some(message) if header.destination == self.me => {
+                    self.handle_message(now, (sender, from), &header, message);
+                }
+                Some(message) => self.forward_control(now, sender, header, payload, message.ping.is_some()),
+                None => {}
+            }
+            return Received::Consumed;
+        }
+        self.count_received(now, sender);
+        if header.destination == self.me {
+            return self.deliver(now, &header, payload);
+        }
+        match self.forward_data(now, sender, header, frame.len()) {
+            Some(hop) => Received::Forward { hop, packet: payload },
+            None => Received::Consumed,
+        }
+    }
+
+    fn deliver<'a>(&mut self, now: Mono, header: &Header, packet: &'a [u8]) -> Received<'a> {
+        let home = self.link(header.source).map(|link| link.home);
+        let from = if header.kind == Kind::Virtual { Some(header.source.address()) } else { home };
+        if header.hops > 0 && from == home {
+            self.count_received(now, header.source);
+        }
+        from.map_or(Received::Consumed, |from| Received::Deliver { from, packet })
+    }
+
+    fn forward_data(&mut self, now: Mono, sender: ShortId, header: Header, bytes: usize) -> Option<Hop> {
+        self.config.relay_bytes_per_s?;
+        let hop = self.next_hop(now, sender, header).filter(|hop| !hop.header.is_refused)?;
+        let reserve = if bytes <= SMALL_PACKET_BYTES { 0 } else { RESERVE_BYTES };
+        if !self.link_mut(sender)?.data_budget.take(now, bytes, reserve) {
+            self.totals.relay_dropped_packets += 1;
+            return None;
+        }
+        self.totals.relayed_bytes += bytes as u64;
+        self.count_sent(now, hop.neighbour, 1);
+        Some(hop)
+    }
+
+    /// A node that does not relay still forwards probes, and marks them: their responses tell
+    /// the prober that the peer is alive, so that its work is not duplicated.
+    fn forward_control(&mut self, now: Mono, sender: ShortId, header: Header, payload: &[u8], is_ping: bool) {
+        let is_refused = header.is_refused || self.config.relay_bytes_per_s.is_none();
+        let header = Header { is_refused, ..header };
+        let next =
+            self.reverse_hop(now, sender, header, is_ping).or_else(|| self.next_hop(now, sender, header));
+        if let Some(hop) = &next {
+            self.send(hop, payload);
+        }
+        // Gateways of two zones may have no neighbour in common.
+        let is_known = self.peers.get(&header.destination).is_some_and(|peer| peer.link.is_some())
+            || self.routes.get(now, header.destination).is_some_and(|route| route.is_recent(now));
+        if !is_ping || is_known || header.hops >= FAN_OUT_HOPS {
+            return;
+        }
+        let skipped = [Some(sender), Some(header.source), next.map(|hop| hop.neighbour)];
+        let others = self.peers.iter().filter(|(id, _)| !skipped.contains(&Some(**id)));
+        let remote = others.filter_map(|(id, peer)| {
+            Some((*id, peer.link.as_ref().filter(|link| link.is_remote)?.neighbour_address()?))
+        });
+        let mut remote: Vec<_> = remote.collect();
+        remote.shuffle(&mut self.rng);
+        for (neighbour, to) in remote.into_iter().take(FAN_OUT) {
+            self.send(&Hop { to, neighbour, header: Header { hops: header.hops + 1, ..header } }, payload);
+        }
+    }
+
+    /// The hop back to where the destination's last frame came from. This node's own path may still lead
+    /// through a relay that has just failed, so responses go back the way their probe came, and probes do
+    /// unless the own path works.
+    fn reverse_hop(&self, now: Mono, sender: ShortId, header: Header, is_ping: bool) -> Option<Hop> {
+        let own = self.link(header.destination).filter(|link| link.health == Health::Working);
+        if header.hops >= HOPS_MAX || own.is_some_and(|link| is_ping || matches!(link.path, Path::Direct(_)))
+        {
+            return None;
+        }
+        let (neighbour, at) = self.routes.get(now, header.destination)?.latest;
+        let is_usable = now.since(at) < ROUTE_RECENT && neighbour != sender && neighbour != header.source;
+        let to = self.neighbour(neighbour).filter(|_| is_usable)?;
+        Some(Hop { to, neighbour, header: Header { hops: header.hops + 1, ..header } })
+    }
+
+    /// Forwards along this node's own path to the destination, or else back along a learned route.
+    /// Either way the next hop is a linked peer, at an address that it has proven.
+    fn next_hop(&self, now: Mono, sender: ShortId, header: Header) -> Option<Hop> {
+        if header.hops >= HOPS_MAX {
+            return None;
+        }
+        let through = |neighbour: ShortId, is_refused: bool| {
+            let to =
+                self.neighbour(neighbour).filter(|_| neighbour != sender && neighbour != header.source)?;
+            let is_refused = is_refused || header.is_refused;
+            Some(Hop { to, neighbour, header: Header { hops: header.hops + 1, is_refused, ..header } })
+        };
+        let link = self.link(header.destination).filter(|link| link.health != Health::Lost);
+        let own = link.and_then(|link| match link.path {
+            Path::Direct(_) => through(header.destination, false),
+            Path::Relay(relay) => through(relay, false),
+        });
+        own.or_else(|| self.routes.get(now, header.destination).and_then(|r| through(r.via, r.is_refused)))
+    }
+
+    /// Records where a neighbour's frames come from. Returns whether the address is new.
+    pub(crate) fn add_source(&mut self, id: ShortId, address: SocketAddr) -> bool {
+        if self.sources.insert(address, id) == Some(id) {
+            return false;
+        }
+        let Some(link) = self.link_mut(id) else { return false };
+        link.sources.retain(|known| *known != address);
+        link.sources.insert(0, address);
+        if link.sources.len() > SOURCES_MAX {
+            // Never the address in use.
+            let in_use = |address: &SocketAddr| link.path == Path::Direct(*address);
+            let oldest = link.sources.iter().rposition(|address| !in_use(address)).unwrap_or(SOURCES_MAX);
+            let oldest = link.sources.remove(oldest);
+            self.remove_source(id, oldest);
+        }
+        true
+    }
+
+    pub(crate) fn remove_source(&mut self, id: ShortId, address: SocketAddr) {
+        if self.sources.get(&address) == Some(&id) {
+            self.sources.remove(&address);
+        }
+    }
+}

@@ -1,0 +1,5 @@
+//! The path machine in virtual time.
+
+mod frames;
+mod network;
+mod selection;

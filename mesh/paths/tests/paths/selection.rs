@@ -1,0 +1,195 @@
+//! Which path links take, and how fast they change it.
+
+use crate::network::Kind::{Home, Public, Symmetric, TcpOnly};
+use crate::network::{Kind, Network, machine};
+use orbweave_paths::{Nat, PathKind, Reason};
+use rand::{RngExt, SeedableRng};
+use rand_chacha::ChaCha8Rng;
+use std::time::Duration;
+
+fn linked(kinds: &[Kind]) -> Network {
+    let mut net = Network::new(1, kinds);
+    net.dial_all();
+    assert!(net.talk_within(5, &net.live_pairs()));
+    net
+}
+
+fn relay_of(net: &Network, a: usize, b: usize) -> usize {
+    let PathKind::Relayed { via, .. } = net.path(a, b) else { panic!("{:?}", net.path(a, b)) };
+    net.index_of(via)
+}
+
+#[test]
+fn healthy_direct_links_send_no_frames() {
+    let mut net = linked(&[Public, Public, Home]);
+    net.run(Duration::from_secs(10));
+    net.frames_sent = 0;
+    net.run(Duration::from_secs(120));
+    assert_eq!(net.frames_sent, 0);
+}
+
+#[test]
+fn two_home_routers_are_punched_through() {
+    let mut net = linked(&[Public, Home, Home]);
+    assert!(net.within(2, |net| net.is_direct(1, 2)));
+    net.nodes[0].is_up = false;
+    assert!(net.talk_within(1, &[(1, 2)]));
+    assert_eq!(net.nodes[1].paths.path_of(net.now, net.nodes[2].id).unwrap().reason, Reason::Upgraded);
+}
+
+#[test]
+fn symmetric_nats_stay_relayed_and_move_when_the_relay_dies() {
+    let mut net = linked(&[Public, Public, Symmetric, Symmetric]);
+    net.run(Duration::from_secs(30));
+    let relay = relay_of(&net, 2, 3);
+    net.nodes[relay].is_up = false;
+    assert!(net.talk_within(2, &[(2, 3)]));
+    assert_eq!((relay_of(&net, 2, 3), relay_of(&net, 3, 2)), (1 - relay, 1 - relay));
+}
+
+#[test]
+fn a_broken_route_is_bypassed_and_taken_again_once_it_works() {
+    for is_one_way in [false, true] {
+        let mut net = linked(&[Public, Public, Public]);
+        net.cut.insert((0, 2));
+        net.cut.extend((!is_one_way).then_some((2, 0)));
+        assert!(net.talk_within(3, &[(0, 2)]));
+        assert_eq!(relay_of(&net, 0, 2), 1);
+        net.run(Duration::from_secs(60));
+        net.cut.clear();
+        assert!(net.within(5, |net| net.is_direct(0, 2)));
+        net.run(Duration::from_secs(10));
+        net.frames_sent = 0;
+        assert!(net.talk_within(2, &[(0, 2)]));
+        assert_eq!(net.frames_sent, 0, "packets are plain again");
+    }
+}
+
+#[test]
+fn either_end_may_change_its_address() {
+    for moved in 0..2 {
+        let mut net = linked(&[Public, Public]);
+        net.renumber(moved, "203.0.113.77:8081".parse().unwrap());
+        assert!(net.talk_within(2, &[(0, 1)]), "node {moved} moved");
+    }
+}
+
+#[test]
+fn a_node_without_udp_uses_tunnels_and_udp_once_that_works() {
+    let mut net = linked(&[Public, Public, TcpOnly, Symmetric]);
+    assert_eq!((net.path(2, 0), net.path(1, 2)), (PathKind::Tcp, PathKind::Tcp));
+    assert!(relay_of(&net, 2, 3) < 2);
+    net.nodes[2].kind = Home;
+    assert!(net.within(5, |net| net.is_direct(2, 0) && net.is_direct(2, 1)));
+    net.nodes[2].kind = TcpOnly;
+    assert!(net.talk_within(3, &net.live_pairs()));
+}
+
+#[test]
+fn gateways_without_a_common_neighbour_find_the_link_between_their_zones() {
+    let mut net = Network::new(1, &[Symmetric, Public, Public, Symmetric]);
+    (net.nodes[2].zone, net.nodes[3].zone) = (1, 1);
+    [(0, 1), (1, 2), (3, 2), (0, 3)].into_iter().for_each(|(a, b)| net.dial(a, b));
+    assert!(net.talk_within(3, &[(0, 3)]));
+    net.run(Duration::from_secs(120));
+    assert!(net.talk_within(1, &[(0, 3)]));
+    assert_eq!(net.path(0, 3), PathKind::Relayed { via: net.nodes[1].id, hops: 2 });
+}
+
+#[test]
+fn a_member_that_opted_out_carries_no_data_but_shows_who_is_alive() {
+    let mut net = Network::new(1, &[Public, Symmetric, Symmetric]);
+    net.opt_out(0);
+    net.dial_all();
+    net.run(Duration::from_secs(1));
+    let peer = net.nodes[2].id;
+    let is_silent = |net: &Network| net.now.since(net.nodes[1].heard[&peer]) > Duration::from_secs(3);
+    assert!(!net.within(200, is_silent));
+    let reason = net.nodes[1].paths.path_of(net.now, peer).unwrap().reason;
+    assert_eq!(reason, Reason::RelayRefused { by: net.nodes[0].id });
+    assert!(!net.nodes[1].homes.contains_key(&2));
+    assert_eq!(net.nodes[0].paths.totals().relayed_bytes, 0);
+    net.nodes[2].is_up = false;
+    assert!(net.within(4, is_silent));
+}
+
+#[test]
+fn a_silent_or_restarted_peer_is_redialled_with_backoff() {
+    let mut net = linked(&[Public, Public]);
+    net.nodes[1].is_up = false;
+    assert!(net.within(4, |net| !net.nodes[0].dials.is_empty()));
+    net.run(Duration::from_secs(300));
+    assert!((5..12).contains(&net.nodes[0].dials.len()), "{}", net.nodes[0].dials.len());
+
+    let mut net = linked(&[Public, Symmetric, Symmetric]);
+    net.run(Duration::from_secs(10));
+    net.nodes[2].paths = machine(2, 2, None);
+    net.nodes[2].homes.clear();
+    net.nodes[1].dials.clear();
+    net.dial(2, 0);
+    assert!(net.within(2, |net| !net.nodes[1].dials.is_empty()));
+}
+
+#[test]
+fn the_type_of_nat_and_the_public_address_come_from_peers() {
+    let net = linked(&[Public, Public, Home, Symmetric]);
+    let private = ["192.168.1.2:8081".parse().unwrap()];
+    let [public, _, home, symmetric] = &net.nodes[..] else { unreachable!() };
+    assert_eq!(public.paths.nat(&[public.address]), Nat::None);
+    assert_eq!(
+        (home.paths.nat(&private), home.paths.public_addresses(&private)),
+        (Nat::Consistent, vec![home.address])
+    );
+    assert_eq!(
+        (symmetric.paths.nat(&private), symmetric.paths.public_addresses(&private)),
+        (Nat::Symmetric, vec![])
+    );
+}
+
+/// Whether the live nodes are connected by pairs of which one can dial the other.
+fn is_connected(net: &Network) -> bool {
+    let can_dial = |(a, b): &(usize, usize)| {
+        (net.nodes[*a].kind == Public || net.nodes[*b].kind == Public) && !net.cut.contains(&(*a, *b))
+    };
+    let pairs = net.live_pairs();
+    let mut reached = vec![pairs[0].0];
+    for (a, b) in net.nodes.iter().flat_map(|_| pairs.iter().copied().filter(can_dial)) {
+        if reached.contains(&a) || reached.contains(&b) {
+            reached.extend([a, b]);
+        }
+    }
+    pairs.iter().all(|(_, b)| reached.contains(b))
+}
+
+#[test]
+fn any_two_nodes_of_a_connected_network_talk_through_crashes_cuts_and_renumbering() {
+    let seeds = std::env::var("PROPTEST_CASES").map_or(150, |cases| cases.parse::<u64>().unwrap() / 10);
+    let mut checked = 0;
+    for seed in 0..seeds {
+        let mut rng = ChaCha8Rng::seed_from_u64(seed);
+        let count = rng.random_range(4..9);
+        let kind = |_| [Public, Public, Public, Home, Symmetric, TcpOnly][rng.random_range(0..6)];
+        let mut net = Network::new(seed, &(0..count).map(kind).collect::<Vec<_>>());
+        net.loss_percent = rng.random_range(0..3);
+        let cuts: Vec<_> = net.live_pairs().into_iter().filter(|_| rng.random_ratio(1, 3)).collect();
+        cuts.into_iter().for_each(|(a, b)| net.cut(a, b));
+        net.dial_all();
+        for fault in 0..4 {
+            if !is_connected(&net) {
+                break;
+            }
+            let pairs = net.live_pairs();
+            assert!(net.talk_within(10, &pairs), "seed {seed}, after {fault} faults");
+            checked += 1;
+            net.run(Duration::from_secs(rng.random_range(0..20)));
+            let (a, b) = pairs[rng.random_range(0..pairs.len())];
+            match rng.random_range(0..3) {
+                0 if pairs.len() > 3 => net.nodes[a].is_up = false,
+                // The node publishes its new address, so one working path is enough.
+                1 if net.nodes[b].kind != Public => net.renumber(b, ([203, 0, 113, fault], 8081).into()),
+                _ => net.cut(a, b),
+            }
+        }
+    }
+    assert!(checked > 2 * seeds, "only {checked} networks were connected");
+}
