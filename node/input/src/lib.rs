@@ -2,6 +2,8 @@
 //! the [`component`]s that they name, from files and registries. What is wrong with it is a
 //! [`Failure`] that says what to do, in the [`words`] in which all of the program speaks.
 
+#[doc(hidden)]
+pub mod address;
 pub mod component;
 pub mod exit_status;
 mod failure;
