@@ -7,6 +7,7 @@ use super::finding::Finding;
 use super::job::JobView;
 use super::log::LogEntry;
 use super::message::QueueView;
+use super::paths::Paths;
 use super::secret::{SecretView, SetSecret};
 use super::sky::{LinkView, Sky};
 use super::types::{
@@ -70,6 +71,11 @@ pub trait Backend: Clone + Send + Sync + 'static {
     }
     /// Every member that is known.
     fn nodes(&self) -> impl Future<Output = Vec<NodeView>> + Send;
+    /// The node's addresses, and the path to each peer.
+    #[doc(hidden)]
+    fn paths(&self) -> impl Future<Output = Paths> + Send {
+        async { Paths::default() }
+    }
     /// Every zone that is known, the node's own first.
     fn zones(&self) -> impl Future<Output = Vec<ZoneView>> + Send;
     /// Every namespace that is known, and what it has of what it may have.

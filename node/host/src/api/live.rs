@@ -122,7 +122,7 @@ async fn look<B: Backend>(backend: B, pictures: Arc<watch::Sender<Arc<Picture>>>
 
 async fn picture<B: Backend>(backend: &B) -> Picture {
     let at = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let (status, nodes, zones, workloads, mut instances, rollouts, links, beyond) = tokio::join!(
+    let (status, nodes, zones, workloads, mut instances, rollouts, links, beyond, paths) = tokio::join!(
         backend.status(),
         backend.nodes(),
         backend.zones(),
@@ -131,6 +131,7 @@ async fn picture<B: Backend>(backend: &B) -> Picture {
         backend.rollouts(),
         backend.links(),
         backend.beyond(),
+        backend.paths(),
     );
     let mut things = BTreeMap::new();
     let mut add = |kind: &'static str, id: String, value: Value| {
@@ -140,6 +141,8 @@ async fn picture<B: Backend>(backend: &B) -> Picture {
     };
     add("status", String::new(), json!(status));
     nodes.iter().for_each(|node| add("node", node.id.to_string(), json!(node)));
+    add("network", String::new(), json!(paths.network));
+    paths.peers.iter().for_each(|path| add("path", path.peer.to_string(), json!(path)));
     zones.iter().for_each(|zone| add("zone", zone.name.clone(), json!(zone)));
     workloads.iter().for_each(|workload| add("workload", workload.name.to_string(), json!(workload)));
     rollouts.iter().for_each(|rollout| add("rollout", rollout.workload.to_string(), json!(rollout)));

@@ -6,6 +6,7 @@ use super::backend::Backend;
 use super::error::ApiError;
 use super::finding::Level;
 use super::message::QueueView;
+use super::paths::{PathKind, Paths};
 use super::server::Api;
 use super::types::{NodeView, Service, Status, WorkloadView};
 use axum::extract::State;
@@ -51,7 +52,7 @@ const fn bytes(
 }
 
 /// Those of one name follow one another.
-const COUNTERS: [Counter; 12] = [
+const COUNTERS: [Counter; 15] = [
     counter("ingress.requests", "orbweave_http_requests", "Requests that came in over HTTP"),
     counter("ingress.served", "orbweave_served_for_others", "Requests and calls served for other nodes"),
     counter(
@@ -80,6 +81,9 @@ const COUNTERS: [Counter; 12] = [
         "Bytes received of other nodes",
     ),
     counter("net.datagramsDropped", "orbweave_datagrams_dropped", "Datagrams that found no room"),
+    counter("net.relayedBytes", "orbweave_relayed_bytes", "Bytes relayed between other members"),
+    counter("net.relayDroppedPackets", "orbweave_relay_dropped_packets", "Packets that the relay dropped"),
+    counter("net.pathChanges", "orbweave_path_changes", "Times that a link changed its path"),
     counter(
         "messages.givenUp",
         "orbweave_messages_given_up",
@@ -94,13 +98,14 @@ const COUNTERS: [Counter; 12] = [
 
 /// `GET /metrics`
 pub async fn metrics<B: Backend>(State(api): Api<B>, headers: HeaderMap) -> Result<Response, ApiError> {
-    let (status, nodes, workloads, queues) = tokio::join!(
+    let (status, nodes, workloads, queues, paths) = tokio::join!(
         api.backend.status(),
         api.backend.nodes(),
         api.backend.workloads(),
-        api.backend.messages()
+        api.backend.messages(),
+        api.backend.paths()
     );
-    let text = written(Figures { status, nodes, workloads, queues })
+    let text = written(Figures { status, nodes, workloads, queues, paths })
         .map_err(|e| ApiError::internal(e.to_string()))?;
     let accepts = headers.get(ACCEPT).and_then(|value| value.to_str().ok()).unwrap_or_default();
     let (text, version) = match accepts.contains("application/openmetrics-text") {
@@ -135,6 +140,7 @@ struct Figures {
     nodes: Vec<NodeView>,
     workloads: Vec<WorkloadView>,
     queues: Vec<QueueView>,
+    paths: Paths,
 }
 
 type Labels = Vec<(&'static str, String)>;
@@ -145,6 +151,7 @@ impl Collector for Figures {
         self.process(&mut out)?;
         self.node(&mut out)?;
         self.members(&mut out)?;
+        self.paths(&mut out)?;
         self.workloads(&mut out)?;
         self.messages(&mut out)?;
         self.counters(&mut out)
@@ -215,6 +222,31 @@ impl Figures {
             Some((labels, node.rtt_us? as f64 / 1e6))
         });
         out.gauge("orbweave_round_trip_seconds", "Round trip to a linked node", linked.take(LINKS_MAX))
+    }
+
+    fn paths(&self, out: &mut Out<'_>) -> fmt::Result {
+        let peers = &self.paths.peers;
+        let count = |kind: PathKind| {
+            let peers = peers.iter().filter(|peer| peer.path.kind == kind);
+            (vec![("path", kind.to_string())], peers.count() as f64)
+        };
+        let kinds = [PathKind::Direct, PathKind::Tcp, PathKind::Relayed, PathKind::None];
+        out.gauge("orbweave_paths", "Peers by the path of their link", kinds.map(count))?;
+        // Beyond the limit, direct paths are the ones left out.
+        let mut shown: Vec<_> = peers.iter().collect();
+        shown.sort_by_key(|peer| peer.path.kind == PathKind::Direct);
+        let samples = shown.into_iter().take(LINKS_MAX).map(|peer| {
+            let reason = serde_json::json!(peer.path.reason);
+            let labels = vec![
+                ("peer", peer.name.clone()),
+                ("peer_node", peer.peer.to_string()),
+                ("path", peer.path.kind.to_string()),
+                ("via", peer.path.via_name.clone().unwrap_or_default()),
+                ("reason", reason.as_str().unwrap_or_default().to_owned()),
+            ];
+            (labels, 1.0)
+        });
+        out.gauge("orbweave_path_info", "The path to a peer, its relay, and the reason", samples)
     }
 
     fn workloads(&self, out: &mut Out<'_>) -> fmt::Result {

@@ -6,6 +6,7 @@
 //! | `GET /v1/status` | [`types::Status`] |
 //! | `GET /v1/doctor` | a list of [`finding::Finding`], the worst first; asks peers, and may take seconds |
 //! | `GET /v1/nodes` | a list of [`types::NodeView`] |
+//! | `GET /v1/paths` | the node's addresses and NAT, and the path to each peer with its reason |
 //! | `GET /v1/quotas` | a list of [`types::QuotaView`]: every namespace that has a workload or a quota |
 //! | `GET /v1/zones` | a list of [`types::ZoneView`], the node's own first |
 //! | `GET /v1/workloads` | a list of [`types::WorkloadView`], deleted ones among them |
@@ -49,6 +50,8 @@ pub mod log;
 pub mod message;
 mod metrics;
 pub mod page;
+#[doc(hidden)]
+pub mod paths;
 pub mod secret;
 pub mod server;
 pub mod sky;

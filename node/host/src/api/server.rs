@@ -164,6 +164,7 @@ fn reading<B: Backend>() -> Router<Arc<Shared<B>>> {
         .route("/v1/status", get(status::<B>))
         .route("/v1/doctor", get(doctor::<B>))
         .route("/v1/nodes", get(nodes::<B>))
+        .route("/v1/paths", get(paths::<B>))
         .route("/v1/zones", get(zones::<B>))
         .route("/v1/quotas", get(quotas::<B>))
         .route("/v1/workloads", get(workloads::<B>))
@@ -216,6 +217,10 @@ async fn doctor<B: Backend>(State(api): Api<B>) -> Response {
 
 async fn nodes<B: Backend>(State(api): Api<B>) -> Response {
     Json(api.backend.nodes().await).into_response()
+}
+
+async fn paths<B: Backend>(State(api): Api<B>) -> Response {
+    Json(api.backend.paths().await).into_response()
 }
 
 async fn quotas<B: Backend>(State(api): Api<B>) -> Response {

@@ -55,7 +55,7 @@ pub fn unreached(sought: &[Sought], linked: usize) -> Option<Finding> {
     });
     let whose = if more.is_empty() { "it runs and has" } else { "they run and have" };
     let fix = format!(
-        "if {whose} another address now: {} (`orbweave status` there names the address, as mesh)",
+        "if {whose} another address now: {} (`orbweave status` there lists its addresses)",
         restart_with(&peers)
     );
     let whom = whom(sought);
@@ -113,7 +113,12 @@ pub fn reached(sights: &[Sight]) -> Vec<Finding> {
         Finding::warning(code, what, format!("let it in here, as with {}", open_port(port, transport)))
     };
     vec![
-        one("reach-udp", "udp", "it is linked only to members that it dials itself", |reach| reach.udp),
+        one(
+            "reach-udp",
+            "udp",
+            "members that it cannot dial itself need hole punching or a relay",
+            |reach| reach.udp,
+        ),
         one("reach-tcp", "tcp", "it finds new members and hears news later", |reach| reach.tcp),
     ]
 }
@@ -125,7 +130,7 @@ pub fn advertised(own: &[SocketAddr], others: &[SocketAddr]) -> Option<Finding> 
     is_hidden.then(|| {
         let what =
             format!("this node names {} alone as its address, which no other machine reaches", places(own));
-        Finding::warning("address", what, restart_with("--listen 0.0.0.0"))
+        Finding::warning("address", what, restart_with("--forget listen"))
     })
 }
 
@@ -235,6 +240,6 @@ mod tests {
         assert_eq!(advertised(&near, &near), None);
         assert_eq!(advertised(&far, &far), None);
         assert_eq!(advertised(&near, &[]), None, "nobody is there yet");
-        assert!(advertised(&near, &far).unwrap().fix.unwrap().ends_with("--listen 0.0.0.0"));
+        assert!(advertised(&near, &far).unwrap().fix.unwrap().ends_with("--forget listen"));
     }
 }

@@ -9,6 +9,9 @@ pub mod files;
 pub mod identity;
 pub mod links;
 pub mod mesh;
+#[doc(hidden)]
+pub mod pairs;
+pub(crate) mod paths;
 
 use crate::api::finding::{Finding, Level};
 use std::cmp::Reverse;

@@ -9,6 +9,7 @@ use super::jobs::Lots;
 use super::leases::{Leases, Running};
 use super::letters;
 use super::messaging::{Messages, Publisher};
+use super::network::is_reportable_refusal;
 use super::storage::{Progress, Refusal, Writer};
 use super::streams::SyncStreams;
 use super::view;
@@ -17,6 +18,7 @@ use orbweave_core::event::{Event, EventKind};
 use orbweave_core::io::{BatchId, CommandId, Output, SyncId};
 use orbweave_core::messages::{MessageOutput, Publication};
 use orbweave_core::register::{StoreOutcome, StoreRequest};
+use orbweave_core::report::StoreVersion;
 use orbweave_core::vault::{Operation, Outcome};
 use orbweave_core::{ExecutorEvent, Input, Node, StoreOutput};
 use orbweave_model::uses::Uses;
@@ -54,6 +56,10 @@ pub enum Message {
     Store(Box<StoreRequest>, oneshot::Sender<Result<StoreOutcome, String>>),
     /// An instance publishes a message, and waits for what comes of it.
     Publish(Box<Publication>, Publisher),
+    /// This node's addresses changed.
+    Addresses(Vec<String>),
+    /// Another member still hears this peer.
+    HeardIndirectly(NodeId),
     /// A question.
     Ask(Question),
     /// The node shall leave and the task end.
@@ -91,6 +97,7 @@ pub struct Actor {
     clock: Clock,
     routes_changed: bool,
     documents: usize,
+    store_version: Option<StoreVersion>,
     leaving: Option<Instant>,
 }
 
@@ -131,6 +138,7 @@ impl Actor {
             clock,
             routes_changed: true,
             documents: 0,
+            store_version: None,
             leaving: None,
         })
     }
@@ -234,6 +242,8 @@ impl Actor {
                 self.publishers.insert(id, publisher);
                 self.input(Input::Publish { id, publication });
             }
+            Message::Addresses(addresses) => self.node.set_addresses(self.now(), addresses),
+            Message::HeardIndirectly(peer) => self.node.heard_indirectly(self.now(), peer),
             Message::Ask(question) => question(&self.node),
             Message::Stop => {
                 if self.leaving.is_none() {
@@ -276,8 +286,8 @@ impl Actor {
             NetEvent::LinkDown { peer } => Input::LinkDown { peer },
             NetEvent::Datagram { peer, bytes } => Input::Datagram { from: peer, bytes: bytes.to_vec() },
             NetEvent::Gossip { bytes } => Input::Gossip { bytes: bytes.to_vec() },
-            NetEvent::Found { peer } => Input::Found { peer: peer.node, addresses: peer.addresses },
-            NetEvent::Refused { peer, reason } => return self.handle.peer_refused(peer, reason),
+            NetEvent::Found { peer } => return self.node.discovered(self.now(), peer.node, peer.addresses),
+            NetEvent::Refused { peer, reason } => return self.on_refused(peer, reason),
             NetEvent::Stream { peer, kind: StreamKind::Sync, send, recv } => {
                 return self.streams.accept(peer, send, recv);
             }
@@ -285,6 +295,19 @@ impl Actor {
             NetEvent::Stream { mut send, .. } => return send.reset(0),
         };
         self.input(input);
+    }
+
+    fn on_refused(&self, peer: Option<NodeId>, reason: String) {
+        let is_expected = peer.is_some_and(|peer| {
+            self.handle.network().is_configured(peer)
+                || self.handle.gate().was_admitted(peer)
+                || self.node.known().any(|member| member == peer)
+        });
+        if is_reportable_refusal(&reason, is_expected) {
+            self.handle.peer_refused(peer, reason);
+        } else {
+            tracing::debug!(%reason, "no link to a node that is not a member");
+        }
     }
 
     fn ask_renewal(&self, peer: NodeId, addresses: Vec<SocketAddr>) {
@@ -336,6 +359,10 @@ impl Actor {
             self.documents = documents;
             self.handle.gate().set_authority(self.node.authority().clone());
         }
+        let store_version = Some(self.node.store_version());
+        if std::mem::replace(&mut self.store_version, store_version) != store_version {
+            self.handle.network().on_records_changed();
+        }
         let now = self.now();
         self.handle.set_corrected_wall(self.node.corrected(now.wall));
         self.handle.set_told_wall(self.node.told(now.wall));
@@ -357,6 +384,9 @@ impl Actor {
                 Output::Sync { id, bytes } => self.streams.send(id, bytes),
                 Output::SyncClose { id } => self.streams.close(id),
                 Output::Renewed { certificate } => self.handle.gate().renew(certificate),
+                Output::Dial { peer, addresses } if self.node.is_scheduled(peer) => {
+                    self.handle.net().dial_scheduled(PeerAddress { node: peer, addresses });
+                }
                 Output::Dial { peer, addresses } => {
                     self.handle.net().dial(PeerAddress { node: peer, addresses });
                 }

@@ -3,12 +3,13 @@
 
 use super::NodeHandle;
 use super::actor::wall_now;
+use super::network::{self, OTHER_MESH, diagnosis};
 use super::relay;
 use crate::api::event::{Event, EventKind};
 use crate::api::finding::Finding;
 use crate::api::types::RouteConflict;
 use crate::doctor::links::{Sight, Sought};
-use crate::doctor::{clock, disk, identity, links, mesh, sorted};
+use crate::doctor::{clock, disk, identity, links, mesh, paths, sorted};
 use futures::future::join_all;
 use minicbor::{Decode, Encode};
 use orbweave_core::Node;
@@ -20,7 +21,6 @@ use orbweave_net::{PeerAddress, REFUSED_BY_PEER, Reach};
 use orbweave_state::membership::MemberState;
 use orbweave_trust::{Certificate, CertificateError, Strict};
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -98,6 +98,10 @@ impl Facts {
         let sought = |(node, mut addresses): (NodeId, Vec<SocketAddr>)| {
             addresses.sort_unstable();
             addresses.dedup();
+            // Every node that listens on all interfaces publishes its loopback addresses too.
+            if addresses.iter().any(|address| !address.ip().is_loopback()) {
+                addresses.retain(|address| !address.ip().is_loopback());
+            }
             Sought { node, name: self.name(node), addresses }
         };
         peers.into_iter().map(sought).collect()
@@ -109,7 +113,8 @@ fn turned_away(handle: &NodeHandle) -> BTreeMap<NodeId, String> {
     let since = wall_now() - REFUSALS_COUNT_FOR;
     let refusals = handle.events_that(|e| e.kind == EventKind::PeerRefused && e.at_ms >= since.0);
     let by_peer = |event: Event| Some((event.about?, event.cause?.strip_prefix(REFUSED_BY_PEER)?.to_owned()));
-    refusals.into_iter().filter_map(by_peer).collect()
+    // A node of another mesh refuses this one regardless of its key.
+    refusals.into_iter().filter_map(by_peer).filter(|(_, why)| !why.starts_with(OTHER_MESH)).collect()
 }
 
 /// All that a node knows without asking anybody: cheap enough for each `status`.
@@ -120,7 +125,16 @@ pub async fn findings(handle: &NodeHandle) -> Vec<Finding> {
     let mut found: Vec<Finding> = Vec::new();
     let judged = disk::read(folder).ok().map(|disk| disk::judge(folder, disk));
     let (mut unreached, mut named) = (None, BTreeSet::new());
-    let blocked = handle.net().tcp_only();
+    let view = network::paths(handle).await;
+    found.extend(diagnosis::findings(handle, &view));
+    // `diagnosis` reports these.
+    let refused = view.peers.iter().filter(|peer| peer.path.refused_by.is_some());
+    let refused: BTreeSet<NodeId> = refused.map(|peer| peer.peer).collect();
+    let mut blocked = handle.net().tcp_only();
+    blocked.retain(|peer| {
+        let is_member = facts.names.contains_key(&peer.node) || handle.network().is_configured(peer.node);
+        is_member && !handle.net().is_up(peer.node)
+    });
     let mut turned_away = turned_away(handle);
     handle.net().peers().iter().for_each(|linked| drop(turned_away.remove(linked)));
     for trouble in &facts.troubles {
@@ -137,7 +151,9 @@ pub async fn findings(handle: &NodeHandle) -> Vec<Finding> {
             Trouble::Unreached { sought, linked } => {
                 // Where it is known why, that is told instead.
                 let why_unknown = |(node, _): &&(NodeId, _)| {
-                    !blocked.iter().any(|peer| peer.node == *node) && !turned_away.contains_key(node)
+                    !blocked.iter().any(|peer| peer.node == *node)
+                        && !turned_away.contains_key(node)
+                        && !refused.contains(node)
                 };
                 let sought = facts.sought(sought.iter().filter(why_unknown).cloned());
                 named.extend(sought.iter().map(|sought| sought.node));
@@ -162,7 +178,7 @@ pub async fn findings(handle: &NodeHandle) -> Vec<Finding> {
     // A link to a process that was killed lasts longer than what its watchers make of it.
     let down = facts.down.iter().filter(|(node, _)| !named.contains(node)).cloned();
     found.extend(links::down(&facts.sought(down)));
-    found.extend(links::advertised(handle.advertised(), &facts.addresses));
+    found.extend(links::advertised(&handle.net().addresses().borrow(), &facts.addresses));
     found.extend(judged);
     let meminfo = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
     let offered = handle.settings().capacity.memory_bytes;
@@ -178,7 +194,9 @@ pub async fn examined(handle: &NodeHandle) -> Vec<Finding> {
     let peers = handle.net().peers();
     let linked = peers.len();
     let asked = peers.into_iter().take(ASKED_MAX).map(|peer| ask(handle, peer));
-    let (mut found, words) = tokio::join!(findings(handle), join_all(asked));
+    let (mut found, words, pairs) =
+        tokio::join!(findings(handle), join_all(asked), diagnosis::unreachable_pairs(handle));
+    found.extend(pairs);
     let (mut sights, mut clocks, mut silent) = (Vec::new(), Vec::new(), Vec::new());
     for word in words.into_iter().flatten() {
         let (name, ahead_ms, word) = match word {
@@ -198,6 +216,11 @@ pub async fn examined(handle: &NodeHandle) -> Vec<Finding> {
     }
     found.extend(links::silent(&silent));
     found.extend(clock::among(&clocks));
+    let nat = network::paths(handle).await.network.nat;
+    let own = handle.net().addresses().borrow().clone();
+    let advertised: Vec<SocketAddr> =
+        handle.network().own().advertised.into_iter().flat_map(|name| name.addresses).collect();
+    found.extend(paths::without_nat_failures(&mut sights, nat, &own, &advertised));
     found.extend(links::reached(&sights));
     found.push(Finding::ok("links", format!("linked members: {linked}")));
     sorted(found)
@@ -228,11 +251,14 @@ async fn ask(handle: &NodeHandle, peer: NodeId) -> Option<Answer> {
 
 /// Answers a member that wants to know whether it can be reached. Only the place where it is linked
 /// from is tried, so that nobody is sent anywhere else by it.
-pub async fn answer(handle: &NodeHandle, peer: NodeId) -> io::Result<Word> {
-    let address = handle.net().address(peer).ok_or_else(|| io::Error::other("the link is gone"))?;
-    let Reach { udp, tcp } = orbweave_net::reach(address).await;
+pub async fn answer(handle: &NodeHandle, peer: NodeId) -> Word {
+    // A relayed or TCP link has no address to try, and the response has only the time.
+    let (address, Reach { udp, tcp }) = match handle.net().address(peer) {
+        Some(address) => (address.to_string(), orbweave_net::reach(address).await),
+        None => Default::default(),
+    };
     // Last, since its reader compares it with the moment at which it arrives.
-    Ok(Word { wall: handle.corrected_wall(), address: address.to_string(), udp, tcp })
+    Word { wall: handle.corrected_wall(), address, udp, tcp }
 }
 
 /// Tells what is wrong as an event, once each time that it begins.

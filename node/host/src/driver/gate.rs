@@ -3,6 +3,7 @@
 use super::actor::{Message, wall_now};
 use super::handle::NodeHandle;
 use super::letters;
+use super::network::OTHER_MESH;
 use super::objects;
 use super::relay;
 use crate::api::handshake::{Hello, JOIN_DOCUMENTS_MAX, JoinRequest, JoinResponse};
@@ -10,6 +11,7 @@ use crate::front;
 use crate::state_dir::{KeyFile, StateDir, random_bytes};
 use arc_swap::ArcSwap;
 use orbweave_core::Input;
+use orbweave_model::limit::MEMBERS_MAX;
 use orbweave_model::{Hash, MeshId, NodeId, PublicKey, Wall};
 use orbweave_net::{BoxFuture, Gate, IncomingStream, StreamKind};
 use orbweave_trust::{Authority, Certificate, Roles, SecretKey, Strict, Ticket, TicketBook};
@@ -35,6 +37,10 @@ pub struct NodeGate {
     shared: Mutex<BTreeSet<Hash>>,
     /// Held over the writing of the file, so that no use of a ticket is lost or doubled.
     tickets: Arc<Mutex<()>>,
+    /// A copy of the ticket file, so that unauthenticated peers cannot cause disk reads.
+    issued: ArcSwap<TicketBook>,
+    /// Peers that showed a valid certificate since the start.
+    admitted: Mutex<BTreeSet<NodeId>>,
     handle: OnceLock<NodeHandle>,
 }
 
@@ -48,6 +54,8 @@ impl NodeGate {
         authority: Authority,
     ) -> Arc<Self> {
         Arc::new(Self {
+            issued: ArcSwap::from_pointee(TicketFile::new(&dir).read().unwrap_or_default()),
+            admitted: Mutex::default(),
             dir,
             mesh,
             genesis,
@@ -114,6 +122,11 @@ impl NodeGate {
         self.authority.load().was_entrusted(key, Roles::OPERATE)
     }
 
+    /// Whether this peer showed a valid certificate since the start, even if it then refused the link.
+    pub(super) fn was_admitted(&self, peer: NodeId) -> bool {
+        self.admitted.lock().unwrap_or_else(PoisonError::into_inner).contains(&peer)
+    }
+
     /// Lets members fetch a blob of a job, or not any more.
     pub fn share(&self, hash: Hash, with_members: bool) {
         let mut shared = self.shared.lock().unwrap_or_else(PoisonError::into_inner);
@@ -145,6 +158,7 @@ impl NodeGate {
         tickets.prune(wall_now());
         tickets.issue(token, uses, expires).map_err(|e| e.to_string())?;
         book.write(&tickets)?;
+        self.issued.store(Arc::new(tickets));
         Ok(Ticket { mesh: self.mesh, issuer, addresses, token, expires, uses }.to_string())
     }
 }
@@ -158,11 +172,7 @@ impl Gate for NodeGate {
     fn admit(&self, peer: NodeId, hello: &[u8]) -> Result<(), String> {
         let hello = Hello::decode(hello).map_err(|e| e.to_string())?;
         if hello.mesh != self.mesh {
-            return Err(format!(
-                "it is of the mesh {}, and this is {}",
-                hello.mesh.short(),
-                self.mesh.short()
-            ));
+            return Err(format!("{OTHER_MESH}{}, and this is {}", hello.mesh.short(), self.mesh.short()));
         }
         let authority = self.authority.load();
         if let Some(theirs) = hello.now {
@@ -176,7 +186,23 @@ impl Gate for NodeGate {
         if let Some(links) = self.handle.get().and_then(|handle| handle.net().emulated()) {
             links.know(peer, Some(&certificate.name), &[]);
         }
+        let mut admitted = self.admitted.lock().unwrap_or_else(PoisonError::into_inner);
+        if admitted.len() >= MEMBERS_MAX {
+            admitted.clear();
+        }
+        admitted.insert(peer);
         Ok(())
+    }
+
+    fn has_ticket(&self, token_hash: Hash) -> BoxFuture<'static, bool> {
+        Box::pin(std::future::ready(self.issued.load().has_token_hash(&token_hash, self.now())))
+    }
+
+    fn heard_indirectly(&self, peer: NodeId) {
+        if let Some(handle) = self.handle.get() {
+            // The network layer repeats this, so a full inbox may drop it.
+            let _ = handle.inbox().try_send(Message::HeardIndirectly(peer));
+        }
     }
 
     fn join(&self, peer: NodeId, request: &[u8]) -> BoxFuture<'static, Result<Vec<u8>, String>> {

@@ -8,6 +8,7 @@ use super::beyond::Beyond;
 use super::gate::NodeGate;
 use super::history::History;
 use super::journal::Journal;
+use super::network::Network;
 use super::objects::Files;
 use super::secrets::Keyring;
 use super::view;
@@ -45,8 +46,10 @@ pub struct Parts {
     pub ports: Ports,
     /// What else it was told.
     pub settings: NodeSettings,
-    /// Where it tells others to find it.
+    /// Its addresses at the start.
     pub advertised: Vec<SocketAddr>,
+    /// The state of its own addresses and of its peers'.
+    pub network: Network,
     /// Its network.
     pub net: Net,
     /// Where its inputs go.
@@ -152,6 +155,10 @@ impl NodeHandle {
         &self.0.parts.providers
     }
 
+    pub(super) fn network(&self) -> &Network {
+        &self.0.parts.network
+    }
+
     /// Its gate.
     pub fn gate(&self) -> &Arc<NodeGate> {
         &self.0.parts.gate
@@ -163,7 +170,7 @@ impl NodeHandle {
         self.0.traffic.get_or_init(|| Traffic::new(0, |_| {}))
     }
 
-    /// Where it tells others to find it.
+    /// Its addresses at the start. `GET /v1/paths` has the current ones.
     pub fn advertised(&self) -> &[SocketAddr] {
         &self.0.parts.advertised
     }
@@ -324,7 +331,7 @@ impl NodeHandle {
     }
 
     fn counters(&self) -> BTreeMap<String, u64> {
-        let net = self.net().counters();
+        let (net, paths) = (self.net().counters(), self.net().paths());
         let mut named = self.traffic().to_status();
         for (name, count) in [
             ("net.quinnSentBytes", net.quinn_sent_bytes),
@@ -333,6 +340,9 @@ impl NodeHandle {
             ("net.libp2pReceivedBytes", net.libp2p_received_bytes),
             ("net.datagramsDropped", net.datagrams_dropped),
             ("net.blobsDenied", net.blobs_denied),
+            ("net.relayedBytes", paths.relayed_bytes),
+            ("net.relayDroppedPackets", paths.relay_dropped_packets),
+            ("net.pathChanges", paths.path_changes),
         ] {
             named.insert(name.to_owned(), count);
         }

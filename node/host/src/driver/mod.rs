@@ -28,6 +28,8 @@ mod letters;
 mod links;
 mod messaging;
 mod migration;
+#[doc(hidden)]
+pub mod network;
 mod objects;
 mod options;
 mod queues;
@@ -59,6 +61,7 @@ use clock::Clock;
 use futures::future::BoxFuture;
 use gate::NodeGate;
 use handle::Parts;
+use network::Network;
 use orbweave_core::{Node, NodeConfig, StartError, WireVersion};
 use orbweave_ingress::certificate::CertificateError;
 use orbweave_ingress::tls::Tls;
@@ -69,7 +72,7 @@ use orbweave_state::membership::Timing;
 use orbweave_trust::{Genesis, GenesisError, Strict};
 use orbweave_wasm::{FileSpace, RuntimeError};
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use storage::{StoreFile, Writer};
 use stores::SharedStores;
@@ -177,7 +180,7 @@ pub fn serve_admin(
 }
 
 async fn run_node(
-    Setup { links, compile, policy, folders, scratch_bytes }: Setup,
+    Setup { links, compile, policy, folders, scratch_bytes, network }: Setup,
     dir: StateDir,
     options: UpOptions,
     ready: oneshot::Sender<NodeHandle>,
@@ -202,9 +205,9 @@ async fn run_node(
     provide.sealed = Some(Arc::new(keyring.clone()));
     let providers = NodeProviders::new(provide);
     let front = Front {
-        http: listen(options.http()).await?,
+        http: listen(options.http())?,
         https: match options.https() {
-            Some((address, files)) => Some((listen(address).await?, Tls::load(files.clone())?)),
+            Some((address, files)) => Some((listen(address)?, Tls::load(files.clone())?)),
             None => None,
         },
         proxies: options.proxies.clone(),
@@ -221,7 +224,8 @@ async fn run_node(
         zone: options.zone.clone(),
         labels: uses::announced(&options.labels, has_files, folders.keys()),
         capacity: options.capacity,
-        addresses: advertised(options.mesh()),
+        // The network layer finds the others once it runs.
+        addresses: Some(options.mesh()).into_iter().filter(|at| !at.ip().is_unspecified()).collect(),
         denies: options.denies.clone(),
         plan: options.plan.clone(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -230,7 +234,7 @@ async fn run_node(
         timing: Timing::default(),
         check: Arc::new(Strict),
     };
-    let node = Node::new(config, restored, now)?;
+    let mut node = Node::new(config, restored, now)?;
 
     let gate = NodeGate::new(dir.clone(), mesh, genesis, certificate, node.authority().clone());
     let net_config = NetConfig {
@@ -243,10 +247,14 @@ async fn run_node(
         blob_dir: dir.blobs(),
         gate: gate.clone(),
     };
-    let (net, events) = match &links {
-        Some(links) => Net::start_over(links.links_of(&node), net_config).await?,
-        None => Net::start(net_config).await?,
-    };
+    let emulated = links.as_ref().map(|links| links.links_of(&node));
+    let traversal = network.traversal(node.is_scheduled(node.id()), emulated);
+    let network = Network::new(network, &options.peers, traversal.relay_bytes_per_s);
+    let (net, events) = Net::start_with(net_config, traversal).await?;
+    net.set_advertised(network.own().addresses());
+    let advertised = net.addresses().borrow().clone();
+    let now = Now { mono: clock.now(), wall: wall_now() };
+    node.set_addresses(now, network::record_entries(&network.options.advertise, &advertised));
     let mesh_name = document.name.clone();
     let handle = NodeHandle::new(Parts {
         id: key.node_id(),
@@ -257,7 +265,8 @@ async fn run_node(
             links: links.as_ref().map(|links| links.path().to_owned()),
             ..view::settings(&options)
         },
-        advertised: advertised(options.mesh()),
+        advertised,
+        network,
         net: net.clone(),
         inbox: inbox.clone(),
         gate: gate.clone(),
@@ -269,13 +278,16 @@ async fn run_node(
     });
     shared.begin(handle.clone());
     gate.serve_streams_for(handle.clone());
-    for peer in options.peers {
+    let mesh_address = options.mesh();
+    // A peer that is known only by name is dialled once the name is resolved.
+    for peer in options.peers.into_iter().filter(|peer| !peer.addresses.is_empty()) {
         let input = orbweave_core::Input::Found { peer: peer.node, addresses: peer.addresses };
         let _ = inbox.send(Message::Input(input)).await;
     }
     let writer = Writer::spawn(storage, store_file);
     let actor = Actor::new(node, handle.clone(), writer, runtime, clock).map_err(DriverError::Thread)?;
     let ingress = tokio::spawn(front::serve_front(handle.clone(), front));
+    let port_mapping = network::start(&handle, mesh_address);
     tokio::spawn(doctor::watch(handle.clone()));
     tokio::spawn(secrets::watch(handle.clone()));
     tokio::spawn(objects::watch(handle.clone()));
@@ -285,12 +297,12 @@ async fn run_node(
     let _ = ready.send(handle);
     let ended = actor.run(messages, events).await;
     let _ = ingress.await;
-    net.shutdown().await;
+    let _ = tokio::join!(net.shutdown(), port_mapping);
     ended
 }
 
-async fn listen(address: SocketAddr) -> Result<TcpListener, DriverError> {
-    TcpListener::bind(address).await.map_err(|e| DriverError::Listen(address, e))
+fn listen(address: SocketAddr) -> Result<TcpListener, DriverError> {
+    network::listen_tcp(address).and_then(TcpListener::from_std).map_err(|e| DriverError::Listen(address, e))
 }
 
 /// The key that lets nodes in, where this node has it. A damaged one keeps nobody from running.
@@ -310,33 +322,4 @@ fn admission_key(dir: &StateDir) -> Result<Option<orbweave_trust::SecretKey>, St
 /// A key is not `Clone` on purpose: each copy is a decision.
 fn key_again(key: &orbweave_trust::SecretKey) -> orbweave_trust::SecretKey {
     orbweave_trust::SecretKey::from_bytes(key.to_bytes())
-}
-
-/// The addresses that peers are told: the one that was chosen, or all of this host's.
-fn advertised(listen: SocketAddr) -> Vec<SocketAddr> {
-    if !listen.ip().is_unspecified() {
-        return vec![listen];
-    }
-    let mut found: Vec<IpAddr> = local_addresses();
-    if found.is_empty() {
-        found.push(IpAddr::V4(std::net::Ipv4Addr::LOCALHOST));
-    }
-    found.into_iter().map(|ip| SocketAddr::new(ip, listen.port())).collect()
-}
-
-/// Addresses of this host that others may reach, loopback last.
-fn local_addresses() -> Vec<IpAddr> {
-    let mut found: Vec<IpAddr> = if_addrs::get_if_addrs()
-        .unwrap_or_default()
-        .into_iter()
-        .map(|interface| interface.ip())
-        .filter(|ip| match ip {
-            IpAddr::V4(v4) => !v4.is_link_local(),
-            // Scoped addresses mean nothing on another host.
-            IpAddr::V6(v6) => !v6.is_unicast_link_local(),
-        })
-        .collect();
-    found.sort_by_key(|ip| (ip.is_loopback(), ip.is_ipv6(), *ip));
-    found.truncate(orbweave_model::limit::ADDRESSES_MAX);
-    found
 }

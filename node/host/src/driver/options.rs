@@ -1,5 +1,6 @@
 //! What a node is told by whoever starts it.
 
+use super::network::NetworkOptions;
 use super::{CompileOptions, LinksFile};
 use orbweave_core::link_plan::LinkPlan;
 use orbweave_ingress::certificate::CertificateFiles;
@@ -57,6 +58,9 @@ pub struct Setup {
     /// What scratch folders of workloads may hold together; if 0, workloads with files do not run here. As much as the
     /// disk has room for, if nothing is said.
     pub scratch_bytes: Option<u64>,
+    /// Advertised addresses, relaying, the TCP fallback and port mapping.
+    #[doc(hidden)]
+    pub network: NetworkOptions,
 }
 
 impl UpOptions {

@@ -6,10 +6,12 @@
 //! A request is a head (see [`frame`]); the answer is a body of chunks, each one JSON
 //! object. A chunk of one line feed ends what is remembered; what follows is new.
 
+use super::network::diagnosis::{self, LINK_LIST_BYTES_MAX};
 use super::{NodeHandle, asking, beyond, doctor, holders, journal, migration};
 use crate::api::backend::{Backend, Elsewhere, Source};
 use crate::api::line::Missing;
 use crate::api::log::LogEntry;
+use crate::doctor::pairs::LinkList;
 use bytes::Bytes;
 use minicbor::{Decode, Encode};
 use orbweave_core::migration::Report;
@@ -51,7 +53,7 @@ struct Request {
     /// 1: logs, 2: events, 3: the job of this name, 4: all jobs, 5: whether the
     /// reader can be reached, 6: how the replicas are that the node holds, and what can be called of this
     /// workload, 7: what is in its zone, 8: what is in the others, 9: how far the migration of this
-    /// workload's store is. Others are refused.
+    /// workload's store is, 10: the node's links. Others are refused.
     #[n(0)]
     what: u8,
     #[n(1)]
@@ -76,6 +78,11 @@ async fn answer(
 ) -> io::Result<()> {
     let asked = frame::read_head("a question", recv, REQUEST_BYTES_MAX);
     let Request { what, workload, follow } = timeout(PATIENCE, asked).await??;
+    // Never refused for lack of a place, since a refusal identifies an older version.
+    if what == 10 {
+        let _place = timeout(PATIENCE, READERS.acquire()).await?;
+        return reply(send, diagnosis::link_list(handle).await, LINK_LIST_BYTES_MAX).await;
+    }
     let Ok(_place) = READERS.try_acquire() else { return frame::close_body(send, false).await };
     match what {
         1 => {
@@ -91,7 +98,7 @@ async fn answer(
         }
         3 => asking::answer(handle, send, Some(&workload)).await,
         4 => asking::answer(handle, send, None).await,
-        5 => reply(send, doctor::answer(handle, peer).await?, REQUEST_BYTES_MAX).await,
+        5 => reply(send, doctor::answer(handle, peer).await, REQUEST_BYTES_MAX).await,
         6 => holders::answer(handle, send, &workload).await,
         7 | 8 => reply(send, beyond::answer(handle, what == 8).await, beyond::ANSWER_BYTES_MAX).await,
         9 => reply(send, migration::own(handle, &workload), migration::ANSWER_BYTES_MAX).await,
@@ -127,6 +134,12 @@ pub async fn ask_jobs(
 pub async fn ask_whether_reached(handle: &NodeHandle, node: NodeId) -> io::Result<doctor::Word> {
     let mut recv = question(handle, node, 5, None).await?;
     frame::read_sole_head("what a peer says of this node", &mut recv, REQUEST_BYTES_MAX).await
+}
+
+/// Queries a node for its links.
+pub async fn ask_links(handle: &NodeHandle, node: NodeId) -> io::Result<LinkList> {
+    let mut recv = question(handle, node, 10, None).await?;
+    frame::read_sole_head("a node's list of links", &mut recv, LINK_LIST_BYTES_MAX).await
 }
 
 /// What a node tells of its own zone, or of the others.

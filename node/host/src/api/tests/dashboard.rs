@@ -142,7 +142,7 @@ async fn a_page_is_told_all_there_is_and_then_what_changes() {
     let mut lines = Client::new(&served.dir).lines("/v1/live").await.unwrap();
     let first = next(&mut lines).await;
     let kinds: BTreeSet<&str> = first.iter().map(|line| line["kind"].as_str().unwrap()).collect();
-    assert_eq!(kinds, BTreeSet::from(["event", "node", "reader", "status", "zone"]));
+    assert_eq!(kinds, BTreeSet::from(["event", "network", "node", "reader", "status", "zone"]));
 
     // That it was heard a moment later is no news.
     *served.fake.nodes.lock().unwrap() = vec![node(NodeState::Alive, 20)];

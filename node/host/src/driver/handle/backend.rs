@@ -8,6 +8,7 @@ use crate::api::finding::Finding;
 use crate::api::job::JobView;
 use crate::api::log::LogEntry;
 use crate::api::message::QueueView;
+use crate::api::paths::Paths;
 use crate::api::secret::{SecretView, SetSecret};
 use crate::api::sky::{LinkView, Sky};
 use crate::api::types::{
@@ -17,8 +18,8 @@ use crate::api::types::{
 use crate::api::uses::MigrationView;
 use crate::driver::actor::Message;
 use crate::driver::{
-    asking, beyond, disk, doctor, explain, holders, migration, queues, relay, secrets, sky, stores, uses,
-    view, zones,
+    asking, beyond, disk, doctor, explain, holders, migration, network, queues, relay, secrets, sky, stores,
+    uses, view, zones,
 };
 use crate::front;
 use bytes::Bytes;
@@ -73,6 +74,10 @@ impl Backend for NodeHandle {
 
     async fn nodes(&self) -> Vec<NodeView> {
         self.ask(view::nodes).await.unwrap_or_default()
+    }
+
+    async fn paths(&self) -> Paths {
+        network::paths(self).await
     }
 
     async fn zones(&self) -> Vec<ZoneView> {
@@ -233,7 +238,7 @@ impl Backend for NodeHandle {
     }
 
     async fn create_ticket(&self, uses: u32, ttl: Duration) -> Result<String, ApiError> {
-        let (handle, addresses) = (self.clone(), self.0.parts.advertised.clone());
+        let (handle, addresses) = (self.clone(), network::ticket_addresses(self).await);
         let made = tokio::task::spawn_blocking(move || {
             handle.gate().create_ticket(handle.id(), addresses, uses, ttl)
         });

@@ -1,0 +1,189 @@
+//! Pairs of live members that cannot reach each other, found by comparing the links of several nodes.
+
+use super::{restart_with, some_of};
+use crate::api::finding::Finding;
+use minicbor::{Decode, Encode};
+use orbweave_model::NodeId;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Findings for at most this many causes.
+const CAUSES_SHOWN: usize = 5;
+
+/// A node's response to a query for its links.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+#[cbor(map)]
+pub struct LinkList {
+    /// Whether it relays for other members.
+    #[n(0)]
+    pub relays: bool,
+    /// The peers to which it has a working path.
+    #[n(1)]
+    pub linked: BTreeSet<NodeId>,
+}
+
+/// The links of this node and of the peers that it queried.
+#[derive(Debug, Clone, Default)]
+pub struct Survey {
+    /// The members that should all be linked to each other: those of this zone that are always connected.
+    pub members: BTreeSet<NodeId>,
+    /// The responses, and this node's own.
+    pub links: BTreeMap<NodeId, LinkList>,
+    /// Peers that do not know the query. They neither relay nor use relays.
+    pub older: BTreeSet<NodeId>,
+}
+
+/// Why no member relays between two nodes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Cause {
+    /// This member reaches both, and runs with `--no-relay`.
+    NoRelay(NodeId),
+    /// This one of the two runs an older version.
+    OlderVersion(NodeId),
+    /// This member reaches both, and is willing to relay.
+    Unknown(NodeId),
+}
+
+impl Survey {
+    /// The pairs without a path of which a third node reaches both, the lower id first.
+    pub fn unreachable_pairs(&self) -> BTreeMap<(NodeId, NodeId), Cause> {
+        let mut pairs = BTreeMap::new();
+        for (a, of_a) in self.links.iter().filter(|(node, _)| self.members.contains(node)) {
+            for b in self.members.iter().filter(|b| *b != a && !of_a.linked.contains(b)) {
+                let between =
+                    self.links.iter().filter(|(_, list)| list.linked.contains(a) && list.linked.contains(b));
+                let Some((third, list)) = between.max_by_key(|(_, list)| list.relays) else { continue };
+                let cause = match list.relays {
+                    _ if self.older.contains(b) => Cause::OlderVersion(*b),
+                    false => Cause::NoRelay(*third),
+                    true => Cause::Unknown(*third),
+                };
+                pairs.insert((*a.min(b), *a.max(b)), cause);
+            }
+        }
+        pairs
+    }
+
+    /// If `me` misses members and has peers of an older version: those may reach them, and cannot report it.
+    pub fn older_relays(&self, me: NodeId, name: impl Fn(NodeId) -> String) -> Option<Finding> {
+        let is_linked = |node: &NodeId| self.links.values().any(|list| list.linked.contains(node));
+        let missing = self.members.iter().filter(|node| **node != me && !is_linked(node));
+        let missing: Vec<String> = missing.map(|node| name(*node)).collect();
+        let older: Vec<String> = self.older.iter().map(|node| name(*node)).collect();
+        let (_, first) = (missing.first()?, older.first()?);
+        let what = format!(
+            "there is no path to {}, and {} cannot relay because of an older version",
+            some_of(&missing),
+            some_of(&older)
+        );
+        let fix = format!(
+            "on {first}: if `orbweave nodes` lists them as alive, install this version and restart the node"
+        );
+        Some(Finding::warning("unreachable-pair", what, fix))
+    }
+}
+
+/// One finding for each cause.
+pub fn findings(
+    pairs: &BTreeMap<(NodeId, NodeId), Cause>,
+    me: NodeId,
+    name: impl Fn(NodeId) -> String,
+) -> Vec<Finding> {
+    let name = |node: NodeId| if node == me { "this node".to_owned() } else { name(node) };
+    let mut by_cause = BTreeMap::<Cause, Vec<(NodeId, NodeId)>>::new();
+    pairs.iter().for_each(|(pair, cause)| by_cause.entry(*cause).or_default().push(*pair));
+    let finding = |(cause, pairs): (Cause, Vec<(NodeId, NodeId)>)| {
+        let (a, b) = pairs.first()?;
+        let mut names = [*a, *b].map(|node| (node != me, name(node)));
+        names.sort();
+        let more = match pairs.len() {
+            1 => String::new(),
+            all => format!(" (one of {all} such pairs)"),
+        };
+        let (why, fix) = match cause {
+            Cause::NoRelay(third) => (
+                format!("{} reaches both but runs with --no-relay", name(third)),
+                enable_relay((third != me).then(|| name(third)).as_deref()),
+            ),
+            Cause::OlderVersion(node) => (
+                format!("{} runs an older version that cannot use a relay", name(node)),
+                format!("on {}: install this version, then orbweave down && orbweave up -d", name(node)),
+            ),
+            Cause::Unknown(third) => (
+                format!("no relayed path is in use although {} reaches both", name(third)),
+                format!("on {}: orbweave doctor, which also detects a node of an older version", name(third)),
+            ),
+        };
+        let [(_, a), (_, b)] = names;
+        let what = format!("{a} and {b} cannot reach each other{more}: there is no direct path, and {why}");
+        Some(Finding::warning("unreachable-pair", what, fix))
+    };
+    by_cause.into_iter().filter_map(finding).take(CAUSES_SHOWN).collect()
+}
+
+/// How to make a member relay; this node if none is named.
+pub(super) fn enable_relay(member: Option<&str>) -> String {
+    let restart = restart_with("--forget no-relay");
+    member.map_or_else(|| restart.clone(), |member| format!("on {member}: {restart}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const fn id(name: char) -> NodeId {
+        NodeId([name as u8; 32])
+    }
+
+    fn name(node: NodeId) -> String {
+        char::from(node.0[0]).to_string()
+    }
+
+    /// Of the members a, b and c. Each response is a node, whether it relays, and its peers.
+    fn survey(responses: &[(char, bool, &str)], older: &str) -> Survey {
+        let ids = |names: &str| names.chars().map(id).collect();
+        let links = responses
+            .iter()
+            .map(|(node, relays, linked)| (id(*node), LinkList { relays: *relays, linked: ids(linked) }));
+        Survey { members: ids("abc"), links: links.collect(), older: ids(older) }
+    }
+
+    fn found(survey: &Survey, me: char) -> Vec<Finding> {
+        findings(&survey.unreachable_pairs(), id(me), name)
+    }
+
+    #[test]
+    fn a_fully_linked_mesh_and_a_dead_member_yield_no_pair() {
+        assert_eq!(found(&survey(&[('a', true, "bc"), ('b', false, "ac"), ('c', true, "ab")], ""), 'b'), []);
+        let dead = survey(&[('a', true, "b"), ('b', false, "a")], "");
+        assert_eq!((found(&dead, 'b'), dead.older_relays(id('b'), name)), (Vec::new(), None));
+    }
+
+    #[test]
+    fn the_third_node_and_the_two_ends_name_the_member_that_does_not_relay() {
+        let chain = survey(&[('a', true, "b"), ('b', false, "ac"), ('c', true, "b")], "");
+        let [middle] = &found(&chain, 'b')[..] else { panic!("one finding") };
+        assert_eq!(
+            middle.what,
+            "a and c cannot reach each other: there is no direct path, and this node reaches both but runs with --no-relay"
+        );
+        assert_eq!(middle.fix.as_deref(), Some("orbweave down && orbweave up -d --forget no-relay"));
+        let [end] = &found(&chain, 'c')[..] else { panic!("one finding") };
+        assert!(end.what.starts_with("this node and a ") && end.fix.as_ref().unwrap().starts_with("on b: "));
+    }
+
+    #[test]
+    fn an_older_version_is_named_at_an_end_and_in_the_middle() {
+        let at_end = survey(&[('a', true, "b"), ('b', true, "ac")], "c");
+        assert!(found(&at_end, 'b')[0].what.ends_with("c runs an older version that cannot use a relay"));
+        assert_eq!(at_end.older_relays(id('b'), name), None);
+        let in_middle = survey(&[('a', true, "b")], "b").older_relays(id('a'), name).unwrap();
+        assert_eq!(in_middle.what, "there is no path to c, and b cannot relay because of an older version");
+    }
+
+    #[test]
+    fn nodes_of_other_zones_and_satellites_need_no_link() {
+        let mut chain = survey(&[('a', true, "b"), ('b', false, "ac"), ('c', true, "b")], "");
+        chain.members.remove(&id('c'));
+        assert_eq!(found(&chain, 'b'), []);
+    }
+}

@@ -1,0 +1,227 @@
+//! Findings about this node's NAT, the paths of its links, its relay and its advertised addresses.
+
+use super::links::Sight;
+use super::{restart_with, some_of};
+use crate::api::finding::Finding;
+use crate::api::paths::{Nat, NetworkView, PathKind, PeerPathView};
+use orbweave_input::address::is_private;
+use orbweave_input::words::bytes;
+use std::net::SocketAddr;
+
+/// Reports a NAT. It is never a problem in itself.
+pub fn nat(network: &NetworkView) -> Option<Finding> {
+    let consequence = match network.nat {
+        Nat::Consistent | Nat::Undetermined => {
+            "links use hole punching or a relay where peers cannot dial it"
+        }
+        Nat::Symmetric => "links to other nodes behind NAT may need a relay",
+        _ => return None,
+    };
+    Some(Finding::ok("nat", format!("this node is behind NAT ({}); {consequence}", network.nat_text())))
+}
+
+/// Removes the failed attempts to reach this node that its NAT explains: opening a port on this machine would
+/// not help. An address from `--advertise` is expected to work. `own` are the published addresses.
+pub fn without_nat_failures(
+    sights: &mut Vec<Sight>,
+    nat: Nat,
+    own: &[SocketAddr],
+    advertised: &[SocketAddr],
+) -> Option<Finding> {
+    let is_translated = |sight: &Sight| match nat {
+        Nat::None => false,
+        // Peers of an older version do not report addresses.
+        Nat::Unknown => own.iter().all(|address| address.ip() != sight.address.ip().to_canonical()),
+        // Peers on the same LAN do not pass the NAT.
+        _ => !is_private(sight.address.ip()) || own.iter().all(|address| address.ip() != sight.address.ip()),
+    };
+    let is_explained = |sight: &mut Sight| {
+        !(sight.reach.udp && sight.reach.tcp) && is_translated(sight) && !advertised.contains(&sight.address)
+    };
+    let explained: Vec<Sight> = sights.extract_if(.., is_explained).collect();
+    let first = explained.first()?;
+    let transports = if first.reach.udp {
+        "TCP "
+    } else if first.reach.tcp {
+        "UDP "
+    } else {
+        ""
+    };
+    let peers: Vec<String> = explained.iter().map(|sight| sight.peer.clone()).collect();
+    let what = format!(
+        "the NAT at {} admits no new {transports}connections from {}, which is normal; the links work",
+        first.address.ip(),
+        some_of(&peers)
+    );
+    Some(Finding::ok("nat", what))
+}
+
+/// Reports the links that are not direct, and live members without a path.
+pub fn indirect(peers: &[PeerPathView], mesh_port: u16) -> Vec<Finding> {
+    let of = |kind: PathKind| peers.iter().filter(move |peer| peer.path.kind == kind);
+    let mut found = Vec::new();
+    let tcp: Vec<String> = of(PathKind::Tcp).map(|peer| peer.name.clone()).collect();
+    if !tcp.is_empty() {
+        let what =
+            format!("UDP is blocked between this node and {}: the TCP fallback is in use", some_of(&tcp));
+        // If UDP works with other peers, the firewall is at the other end.
+        found.push(match of(PathKind::Direct).next() {
+            Some(_) => Finding::ok("udp-blocked", what),
+            None => {
+                let fix = format!(
+                    "the mesh works, but slower on lossy links; if you control the firewalls, allow outgoing UDP, \
+                     and incoming UDP to the mesh port ({mesh_port} here)"
+                );
+                Finding::warning("udp-blocked", what, fix)
+            }
+        });
+    }
+    let relayed = of(PathKind::Relayed).map(|peer| format!("{} {}", peer.name, peer.path.summary()));
+    let relayed: Vec<String> = relayed.collect();
+    if !relayed.is_empty() {
+        found.push(Finding::ok(
+            "relayed",
+            format!("relayed, for lack of a direct path: {}", some_of(&relayed)),
+        ));
+    }
+    if let Some(relay) = peers.iter().find_map(|peer| peer.path.refused_by.as_ref()) {
+        let refused = peers.iter().filter(|peer| peer.path.refused_by.as_ref() == Some(relay));
+        let names: Vec<String> = refused.map(|peer| peer.name.clone()).collect();
+        let what = format!(
+            "this node and {} cannot reach each other: there is no direct path, and {relay}, or a member beyond it, runs with --no-relay",
+            some_of(&names)
+        );
+        found.push(Finding::warning(
+            "unreachable-pair",
+            what,
+            super::pairs::enable_relay(Some(relay.as_str())),
+        ));
+    }
+    found
+}
+
+/// This node's relay dropped packets recently.
+pub fn relay_drops(dropped_packets: u64, limit_bytes_per_s: u64) -> Finding {
+    let what = format!(
+        "this node's relay is dropping packets at its limit of {}/s for each peer ({dropped_packets} since the start)",
+        bytes(limit_bytes_per_s)
+    );
+    let doubled_kib = limit_bytes_per_s.saturating_mul(2).div_ceil(1024);
+    let doubled = orbweave_input::manifest::quantity::Memory(doubled_kib.saturating_mul(1024));
+    let fix = format!("if this link has the capacity: {}", restart_with(&format!("--relay-limit {doubled}")));
+    Finding::warning("relay-limit", what, fix)
+}
+
+/// A name from `--advertise` or `--peer`, which is `flag`, does not resolve.
+pub fn unresolved(flag: &str, name: &str, error: &str) -> Finding {
+    let what = format!("{name}, from --{flag}, does not resolve: {error}");
+    let fix = format!(
+        "correct the DNS record, which is retried automatically, or: {}",
+        restart_with(&format!("--forget {flag}"))
+    );
+    Finding::warning("dns", what, fix)
+}
+
+/// The result of `--port-mapping`: the router's addresses for UDP and TCP, or the error.
+pub fn port_mapping(
+    result: Result<(Option<SocketAddr>, Option<SocketAddr>), &str>,
+    mesh_port: u16,
+) -> Finding {
+    let fix = format!(
+        "enable UPnP or NAT-PMP on the router, or forward port {mesh_port} (UDP and TCP) manually; relays also \
+         work without a mapping: {}",
+        restart_with("--forget port-mapping")
+    );
+    let warning = |what: String| Finding::warning("port-mapping", what, fix);
+    match result {
+        Err(error) => warning(format!("port mapping failed: {error}")),
+        Ok((None, _)) => warning("port mapping failed for UDP".to_owned()),
+        Ok((Some(udp), _)) if is_private(udp.ip()) => {
+            let what =
+                format!("the router mapped {udp}, a private address: there is another NAT in front of it");
+            let fix = format!(
+                "the mapping helps only within that network; to remove it: {}",
+                restart_with("--forget port-mapping")
+            );
+            Finding::warning("port-mapping", what, fix)
+        }
+        Ok((Some(udp), tcp)) => {
+            let tcp = tcp.map(|tcp| format!(" and TCP {tcp}")).unwrap_or_default();
+            Finding::ok("port-mapping", format!("the router forwards UDP {udp}{tcp} to this node"))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::api::finding::Level;
+    use crate::api::paths::{PathReason, PathView};
+    use orbweave_model::NodeId;
+    use orbweave_net::Reach;
+
+    fn at(text: &str) -> SocketAddr {
+        text.parse().unwrap()
+    }
+
+    fn peer(name: &str, kind: PathKind) -> PeerPathView {
+        let path = PathView::new(kind, PathReason::Other, "");
+        PeerPathView { peer: NodeId([1; 32]), name: name.to_owned(), path }
+    }
+
+    #[test]
+    fn a_nat_is_named_and_is_not_a_problem() {
+        let network =
+            |nat| NetworkView { nat, observed: vec![at("203.0.113.2:4000")], ..NetworkView::default() };
+        assert_eq!((nat(&network(Nat::None)), nat(&network(Nat::Unknown))), (None, None));
+        for (kind, text) in [(Nat::Consistent, "at 203.0.113.2:4000"), (Nat::Symmetric, "symmetric")] {
+            let found = nat(&network(kind)).unwrap();
+            assert!(!found.is_wrong() && found.what.contains(text), "{found:?}");
+        }
+    }
+
+    #[test]
+    fn only_failures_that_a_nat_explains_are_excused() {
+        let (public, lan) = (at("203.0.113.2:8081"), at("192.168.1.20:8081"));
+        let is_excused = |address, nat, own: &[SocketAddr], advertised: &[SocketAddr]| {
+            let mut sights = vec![Sight { peer: "a".to_owned(), address, reach: Reach::default() }];
+            let note = without_nat_failures(&mut sights, nat, own, advertised);
+            assert_eq!(note.is_some(), sights.is_empty());
+            note.is_some()
+        };
+        assert!(is_excused(public, Nat::Consistent, &[public, lan], &[]));
+        assert!(is_excused(public, Nat::Unknown, &[lan], &[]), "the peer runs an older version");
+        assert!(!is_excused(public, Nat::Consistent, &[public, lan], &[public]), "it is advertised");
+        assert!(!is_excused(lan, Nat::Symmetric, &[public, lan], &[]), "a firewall on this machine");
+        assert!(!is_excused(public, Nat::None, &[public], &[]));
+    }
+
+    #[test]
+    fn blocked_udp_is_a_warning_only_on_a_node_without_any_udp_link() {
+        let levels =
+            |peers: &[PeerPathView]| indirect(peers, 8081).iter().map(|f| f.level).collect::<Vec<_>>();
+        assert_eq!(levels(&[peer("a", PathKind::Direct)]), []);
+        assert_eq!(levels(&[peer("a", PathKind::Direct), peer("c", PathKind::Tcp)]), [Level::Ok]);
+        assert_eq!(levels(&[peer("c", PathKind::Tcp)]), [Level::Warning]);
+    }
+
+    #[test]
+    fn a_relayed_link_is_healthy_and_a_refused_one_names_the_relay() {
+        let (mut relayed, mut refused) = (peer("c", PathKind::Relayed), peer("d", PathKind::None));
+        (relayed.path.via_name, refused.path.refused_by) = (Some("a".to_owned()), Some("b".to_owned()));
+        let [note, warning] = &indirect(&[relayed, refused], 8081)[..] else { panic!("two findings") };
+        assert!(!note.is_wrong() && note.what.ends_with("c via a"), "{note:?}");
+        assert!(warning.what.starts_with("this node and d") && warning.what.contains("and b, or a member"));
+        assert!(warning.fix.as_ref().unwrap().starts_with("on b: "), "{warning:?}");
+    }
+
+    #[test]
+    fn a_port_mapping_is_healthy_only_with_a_public_udp_address() {
+        let (public, private) = (Some(at("203.0.113.2:8081")), Some(at("100.64.0.2:8081")));
+        assert!(!port_mapping(Ok((public, None)), 8081).is_wrong());
+        for result in [Ok((None, public)), Ok((private, private)), Err("no gateway")] {
+            assert!(port_mapping(result, 8081).is_wrong(), "{result:?}");
+        }
+        assert!(relay_drops(7, 1 << 20).fix.unwrap().ends_with("--relay-limit 2Mi"));
+    }
+}

@@ -1,0 +1,31 @@
+//! Which refused connections are worth an event. mDNS also finds the nodes of other meshes, and refusing
+//! them, or being refused by them, is normal.
+
+use orbweave_net::REFUSED_BY_PEER;
+
+/// How every release starts the reason for refusing a node of another mesh.
+pub const OTHER_MESH: &str = "it is of the mesh ";
+
+/// `is_expected`: the peer has a record here, showed a valid certificate, or was named by the operator.
+pub fn is_reportable_refusal(reason: &str, is_expected: bool) -> bool {
+    // An unknown peer can give any reason, so its refusal proves nothing about this node.
+    is_expected || !(reason.starts_with(REFUSED_BY_PEER) || reason.starts_with(OTHER_MESH))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn refusals_between_meshes_are_ignored_and_those_within_the_mesh_are_reported() {
+        let other_mesh = "it is of the mesh 0102, and this is 0304";
+        let revoked = "node 0506 is revoked and barred from this mesh";
+        let by_peer = |reason: &str| format!("{REFUSED_BY_PEER}{reason}");
+        assert!(!is_reportable_refusal(other_mesh, false));
+        assert!(!is_reportable_refusal(&by_peer(other_mesh), false));
+        assert!(!is_reportable_refusal(&by_peer(revoked), false));
+        assert!(is_reportable_refusal(&by_peer(revoked), true));
+        assert!(is_reportable_refusal(revoked, false), "this node refused a former member");
+        assert!(is_reportable_refusal(other_mesh, true), "--peer names a node of another mesh");
+    }
+}
