@@ -3,6 +3,7 @@
 mod compile;
 mod folder;
 mod job;
+mod network;
 mod node;
 mod quota;
 mod trust;
@@ -12,6 +13,7 @@ mod work;
 pub use compile::{CompileMemory, CompileTime};
 pub use folder::{AssetArg, FolderArg};
 pub use job::*;
+pub use network::RelayLimit;
 pub use node::{Forget, InterfaceArg, NodeArgs, PeerArg, ZoneArg};
 pub use quota::{QuotaCommand, QuotaListArgs, QuotaRemoveArgs, QuotaSetArgs};
 pub use trust::{GrantArgs, RevokeArgs};

@@ -7,11 +7,13 @@ use super::follow::{Names, event_line, names, printable};
 use super::list::{generation_text, instance_cells, named, route_text, state_text};
 use super::naming::{no_node, nothing, one_of};
 use super::output::{self, Format, Paint, cell, table};
+use super::paths::{self, NodeWithPath};
 use super::rollout;
 use super::uses;
 use super::wishes::{self, Wishes};
 use orbweave_core::workload::WorkloadSpec;
 use orbweave_host::api::Client;
+use orbweave_host::api::paths::PathView;
 use orbweave_host::api::types::{Describe, InstanceView, NodeView, ReleaseView};
 use orbweave_host::doctor::mesh::conflict_text;
 use orbweave_input::manifest::quantity::{Cpu, Memory, Power, Span};
@@ -43,9 +45,11 @@ pub async fn run(client: &Client, args: DescribeArgs) -> Result<(), Failure> {
     };
     let instances: Vec<InstanceView> = client.get("/v1/instances?everywhere=true").await?;
     let held: Vec<_> = instances.into_iter().filter(|i| i.node == Some(node.id)).collect();
+    let paths = paths::get(client).await?;
+    let with_path = NodeWithPath::new(node, paths.as_ref());
     match args.output.format {
-        Format::Json => output::say_json(&DescribedNode { node, instances: &held }),
-        Format::Text => output::say(&described_node(node, &held)),
+        Format::Json => output::say_json(&DescribedNode { node: with_path, instances: &held }),
+        Format::Text => output::say(&described_node(node, with_path.path, &held)),
     }
 }
 
@@ -60,7 +64,7 @@ struct DescribedWorkload<'a> {
 
 #[derive(Serialize)]
 struct DescribedNode<'a> {
-    node: &'a NodeView,
+    node: NodeWithPath<'a>,
     instances: &'a [InstanceView],
 }
 
@@ -207,7 +211,7 @@ fn release_text(r: &ReleaseView) -> String {
     )
 }
 
-fn described_node(node: &NodeView, held: &[InstanceView]) -> String {
+fn described_node(node: &NodeView, path: Option<&PathView>, held: &[InstanceView]) -> String {
     let mut page = Page(String::new());
     page.line("Node", &node.name);
     page.line("Id", node.id);
@@ -223,6 +227,9 @@ fn described_node(node: &NodeView, held: &[InstanceView]) -> String {
     }
     page.line("Capacity", format!("{}, {} replicas", resources(&node.capacity), node.capacity.instances));
     page.line("Free", format!("{}, {} replicas", resources(&node.free), node.free.instances));
+    if let Some(path) = path {
+        page.line("Path", printable(&path.text()));
+    }
     if let Some(rtt) = node.rtt_us {
         page.line("Round trip", output::round_trip(rtt));
     }

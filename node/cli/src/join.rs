@@ -1,16 +1,22 @@
 //! `join`: shows a ticket to the node that issued it, keeps what comes back, runs the node.
 //! So does a member that lost a part of what makes it one, and stays the node that it was.
 
-use super::args::{JoinArgs, UpArgs};
+use super::args::{JoinArgs, PeerArg, UpArgs};
 use super::failure::Failure;
+use super::join_failure;
 use super::settings::Settings;
 use super::{daemon, former, output, remedy, up};
+use futures::future::join_all;
 use orbweave_host::api::handshake::{JoinRequest, JoinResponse, mesh_of_hello};
+use orbweave_host::driver::network::resolve;
 use orbweave_host::state_dir::membership::{self, Lack};
 use orbweave_host::state_dir::{KeyFile, StateDir};
 use orbweave_input::manifest::contacts;
-use orbweave_model::{MeshId, NodeId, Wall};
+use orbweave_model::{Hash, MeshId, NodeId, Wall};
+use orbweave_net::PeerAddress;
+use orbweave_net::traversal::{self, JoinError};
 use orbweave_trust::{Authority, Certificate, Genesis, SecretKey, Strict, Ticket};
+use std::net::SocketAddr;
 
 /// Joins the ticket's mesh, unless the directory is a member of it already, and runs.
 pub async fn run(dir: StateDir, args: JoinArgs) -> Result<(), Failure> {
@@ -41,15 +47,18 @@ pub async fn run(dir: StateDir, args: JoinArgs) -> Result<(), Failure> {
             Some(Lack::Mesh | Lack::Genesis(_)) => membership::left_over(&dir, ticket.mesh, &node),
             _ => None,
         };
-        let answer = admitted(&node, &ticket, old, name.as_str()).await?;
-        let joined = verify(&ticket, node.node_id(), &answer)?;
+        let peers = Settings::remembered(&dir)?.told(&up.node).peers.unwrap_or_default();
+        let addresses = addresses(&ticket, &peers).await;
+        let answer = admitted(&node, &ticket, &addresses, old, name.as_str()).await;
+        let answer = answer.map_err(|error| join_failure::explain(&ticket, &error))?;
+        let joined = verify(&ticket, node.node_id(), &answer.response)?;
         if becomes_another {
             if let Some(folder) = former::set_aside(&dir)? {
                 output::note(&format!("what belonged to the former node is in {}", folder.display()));
             }
             former::take_next_key(&dir)?;
         }
-        keep(&dir, &ticket, &joined)?;
+        keep(&dir, &ticket, answer.relay.as_ref(), &joined)?;
     }
     // The process that runs the node takes it for itself.
     drop(lock);
@@ -65,20 +74,49 @@ fn is_lost(dir: &StateDir, lack: Option<&Lack>) -> Result<bool, Failure> {
     }
 }
 
+/// The addresses to try. A name that does not resolve is reported and skipped.
+async fn addresses(ticket: &Ticket, peers: &[PeerArg]) -> Vec<SocketAddr> {
+    let results = join_all(peers.iter().map(|peer| resolve(&peer.address))).await;
+    let mut resolved = Vec::new();
+    for (peer, result) in peers.iter().zip(results) {
+        match result {
+            Ok(addresses) => resolved.extend(addresses.into_iter().map(|address| (peer.node, address))),
+            Err(error) => output::warn(&format!("--peer: cannot resolve {}: {error}", peer.address)),
+        }
+    }
+    in_order(ticket, &resolved)
+}
+
+/// The issuer's `--peer` addresses, the ticket's, then those of other peers, which may relay the request.
+fn in_order(ticket: &Ticket, peers: &[(NodeId, SocketAddr)]) -> Vec<SocketAddr> {
+    let of = |is_issuer: bool| {
+        peers.iter().filter(move |(node, _)| (*node == ticket.issuer) == is_issuer).map(|(_, at)| *at)
+    };
+    let mut addresses = Vec::new();
+    for address in of(true).chain(ticket.addresses.iter().copied()).chain(of(false)) {
+        if !addresses.contains(&address) {
+            addresses.push(address);
+        }
+    }
+    addresses
+}
+
 /// Shows a certificate that is left, so that the node keeps its name, and the ticket where
 /// there is none or it is not taken.
 async fn admitted(
     node: &SecretKey,
     ticket: &Ticket,
+    addresses: &[SocketAddr],
     old: Option<Vec<u8>>,
     name: &str,
-) -> Result<Vec<u8>, Failure> {
-    if let Some(old) = old
-        && let Ok(answer) = ask(node, ticket, JoinRequest::renewal(old)).await
-    {
-        return Ok(answer);
+) -> Result<traversal::Joined, JoinError> {
+    if let Some(old) = old {
+        match ask(node, ticket, addresses, JoinRequest::renewal(old)).await {
+            Err(JoinError::Failed(_)) => {}
+            result => return result,
+        }
     }
-    ask(node, ticket, JoinRequest::with_token(ticket.token, name)).await
+    ask(node, ticket, addresses, JoinRequest::with_token(ticket.token, name)).await
 }
 
 /// A node on scheduled links waits to be called, by members that know its record: first it
@@ -116,7 +154,12 @@ fn still_good(ticket: &Ticket) -> Result<(), Failure> {
         .fix("make another one with `orbweave ticket create` on a member"))
 }
 
-async fn ask(node: &SecretKey, ticket: &Ticket, request: JoinRequest) -> Result<Vec<u8>, Failure> {
+async fn ask(
+    node: &SecretKey,
+    ticket: &Ticket,
+    addresses: &[SocketAddr],
+    request: JoinRequest,
+) -> Result<traversal::Joined, JoinError> {
     let mesh = ticket.mesh;
     // The link has proved that it is the node which the ticket names; here it says of which mesh.
     let check = move |hello: &[u8]| match mesh_of_hello(hello) {
@@ -126,11 +169,7 @@ async fn ask(node: &SecretKey, ticket: &Ticket, request: JoinRequest) -> Result<
         }
         Err(error) => Err(error.to_string()),
     };
-    let tried: Vec<_> = ticket.addresses.iter().map(ToString::to_string).collect();
-    orbweave_net::join(node, ticket.issuer, &ticket.addresses, check, request.encode()).await.map_err(|e| {
-        Failure::new(format!("cannot join through node {} at {}: {e}", ticket.issuer.short(), tried.join(", ")))
-            .fix("see that the node which made the ticket runs and can be reached, and that the ticket is not used up")
-    })
+    traversal::join(node, ticket.issuer, addresses, Hash::of(&ticket.token), check, request.encode()).await
 }
 
 /// What makes a node a member, verified.
@@ -161,13 +200,44 @@ fn verify(ticket: &Ticket, node: NodeId, answer: &[u8]) -> Result<Joined, Failur
     Ok(Joined { genesis, certificate, name: certified.name })
 }
 
-fn keep(dir: &StateDir, ticket: &Ticket, joined: &Joined) -> Result<(), Failure> {
-    let peers: String =
-        ticket.addresses.iter().map(|address| format!("{}@{address}\n", ticket.issuer)).collect();
+fn keep(
+    dir: &StateDir,
+    ticket: &Ticket,
+    relay: Option<&PeerAddress>,
+    joined: &Joined,
+) -> Result<(), Failure> {
+    // The ticket does not say which of its addresses are those of relays.
+    let of_relay = relay.map_or(&[][..], |relay| &relay.addresses);
+    let of_issuer = ticket.addresses.iter().filter(|address| !of_relay.contains(address));
+    let mut peers: String = of_issuer.map(|address| format!("{}@{address}\n", ticket.issuer)).collect();
+    if let Some(PeerAddress { node, addresses }) = relay {
+        peers.extend(addresses.iter().map(|address| format!("{node}@{address}\n")));
+    }
     dir.write(&dir.peers(), peers.as_bytes())?;
     dir.write(&dir.certificate(), &joined.certificate)?;
     // Last, since it is what makes the directory a member's.
     dir.write(&dir.genesis(), &joined.genesis)?;
     output::note(&format!("joined as {}", joined.name));
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_issuers_peer_address_is_tried_first_and_other_peers_last() {
+        let (issuer, other) = (NodeId([1; 32]), NodeId([2; 32]));
+        let at = |last: u8| SocketAddr::from(([192, 0, 2, last], 8081));
+        let ticket = |addresses| Ticket {
+            mesh: MeshId([3; 32]),
+            issuer,
+            addresses,
+            token: [4; 32],
+            expires: Wall(0),
+            uses: 1,
+        };
+        let peers = [(other, at(200)), (issuer, at(100))];
+        assert_eq!(in_order(&ticket(vec![at(1), at(100)]), &peers), [at(100), at(1), at(200)]);
+    }
 }

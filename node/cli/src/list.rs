@@ -7,6 +7,7 @@ use super::failure::Failure;
 use super::follow::printable;
 use super::naming::{is_part, no_workload, parts_of, workload};
 use super::output::{self, Format, Paint, cell, phase_paint, state_paint, table};
+use super::paths::{self, NodeWithPath};
 use super::rollout::what_runs_instead;
 use comfy_table::Cell;
 use orbweave_host::api::Client;
@@ -166,8 +167,10 @@ pub fn state_text(node: &NodeView) -> String {
 pub async fn nodes(client: &Client, args: ListArgs) -> Result<(), Failure> {
     let mut nodes: Vec<NodeView> = client.get("/v1/nodes").await?;
     nodes.sort_by(|a, b| (&a.name, a.id).cmp(&(&b.name, b.id)));
+    let paths = paths::get(client).await?;
+    let with_path = |node| NodeWithPath::new(node, paths.as_ref());
     if args.output.format == Format::Json {
-        return output::say_json(&nodes);
+        return output::say_json(&nodes.iter().map(with_path).collect::<Vec<_>>());
     }
     let rows = nodes.iter().map(|n| {
         let rtt =
@@ -177,6 +180,7 @@ pub async fn nodes(client: &Client, args: ListArgs) -> Result<(), Failure> {
             cell(n.id.short(), None),
             cell(state_text(n), Some(state_paint(n.state))),
             cell(rtt, None),
+            paths::cell(with_path(n).path),
             cell(format!("{}/{}", Cpu(n.free.cpu_milli), Cpu(n.capacity.cpu_milli)), None),
             cell(
                 format!("{}/{}", output::bytes(n.free.memory_bytes), output::bytes(n.capacity.memory_bytes)),
@@ -192,6 +196,7 @@ pub async fn nodes(client: &Client, args: ListArgs) -> Result<(), Failure> {
         "ID",
         "STATE",
         "RTT",
+        "PATH",
         "CPU FREE/ALL",
         "MEMORY FREE/ALL",
         "SLOTS FREE/ALL",

@@ -2,10 +2,13 @@
 //! restart without flags is the same node at the same place. A flag goes before what is
 //! remembered, and is remembered in its place once the node is up with it.
 
-use super::args::{CompileMemory, CompileTime, FolderArg, Forget, InterfaceArg, NodeArgs, PeerArg, ZoneArg};
+use super::args::{
+    CompileMemory, CompileTime, FolderArg, Forget, InterfaceArg, NodeArgs, PeerArg, RelayLimit, ZoneArg,
+};
 use super::failure::Failure;
 use orbweave_host::state_dir::StateDir;
 use orbweave_ingress::proxies::IpRange;
+use orbweave_input::address::Advertised;
 use orbweave_input::manifest::field;
 use orbweave_input::manifest::quantity::{Cpu, Memory, Power};
 use orbweave_input::manifest::{ManifestError, decode, parse_yaml};
@@ -45,6 +48,19 @@ pub struct Settings {
     /// Nodes to ask first.
     #[serde(deserialize_with = "field::parsed_list")]
     pub peers: Option<Vec<PeerArg>>,
+    /// Addresses at which other nodes reach this one.
+    #[serde(deserialize_with = "field::parsed_list")]
+    pub advertise: Option<Vec<Advertised>>,
+    /// Whether to relay for other members.
+    pub relay: Option<bool>,
+    /// Bytes per second to relay for each peer at most.
+    #[serde(deserialize_with = "field::parsed_option")]
+    pub relay_limit: Option<RelayLimit>,
+    /// An additional TCP port for peers that cannot use UDP.
+    #[serde(deserialize_with = "fallback_port")]
+    pub fallback_port: Option<u16>,
+    /// Whether to request a port mapping from the router.
+    pub port_mapping: Option<bool>,
     /// Whether to look for nodes on the local network.
     pub mdns: Option<bool>,
     /// Whether to push news by gossip.
@@ -109,6 +125,11 @@ fn port<'de, D: Deserializer<'de>>(d: D) -> Result<Option<u16>, D::Error> {
     u16::try_from(port).map(Some).map_err(serde::de::Error::custom)
 }
 
+fn fallback_port<'de, D: Deserializer<'de>>(d: D) -> Result<Option<u16>, D::Error> {
+    let port = field::number(d, 1, u16::MAX.into())?;
+    u16::try_from(port).map(Some).map_err(serde::de::Error::custom)
+}
+
 fn instances<'de, D: Deserializer<'de>>(d: D) -> Result<Option<u32>, D::Error> {
     field::number(d, 0, INSTANCES_MAX).map(Some)
 }
@@ -164,12 +185,21 @@ impl Settings {
         args.forget.iter().for_each(|what| self.forget(*what));
         let some = |flag: bool, value: bool| flag.then_some(value);
         let list = |given: bool| given.then_some(());
+        let network = &args.network;
         Self {
             labels: list(!args.labels.is_empty()).map(|()| args.labels.clone()).or(self.labels),
             zone: args.zone.clone().or(self.zone),
             port: args.port.or(self.port),
             listen: args.listen.or(self.listen),
             peers: list(!args.peers.is_empty()).map(|()| args.peers.clone()).or(self.peers),
+            advertise: list(!network.advertise.is_empty())
+                .map(|()| network.advertise.clone())
+                .or(self.advertise),
+            // A new limit overrides a remembered --no-relay.
+            relay: some(network.no_relay, false).or(self.relay.filter(|_| network.relay_limit.is_none())),
+            relay_limit: network.relay_limit.or(self.relay_limit),
+            fallback_port: network.fallback_port.or(self.fallback_port),
+            port_mapping: some(network.port_mapping, true).or(self.port_mapping),
             mdns: some(args.no_mdns, false).or(self.mdns),
             gossip: some(args.no_gossip, false).or(self.gossip),
             cpu: args.cpu.or(self.cpu),
@@ -206,6 +236,11 @@ impl Settings {
             Forget::Port => self.port = None,
             Forget::Listen => self.listen = None,
             Forget::Peer => self.peers = None,
+            Forget::Advertise => self.advertise = None,
+            Forget::NoRelay => self.relay = None,
+            Forget::RelayLimit => self.relay_limit = None,
+            Forget::FallbackPort => self.fallback_port = None,
+            Forget::PortMapping => self.port_mapping = None,
             Forget::NoMdns => self.mdns = None,
             Forget::NoGossip => self.gossip = None,
             Forget::Cpu => self.cpu = None,
@@ -262,6 +297,11 @@ impl Settings {
         line("port", self.port.map(|port| port.to_string()));
         line("listen", self.listen.map(quoted));
         line("peers", self.peers.as_ref().map(peers));
+        line("advertise", self.advertise.as_ref().map(|all| list(all.iter().map(quoted).collect())));
+        line("relay", self.relay.map(|on| on.to_string()));
+        line("relayLimit", self.relay_limit.map(quoted));
+        line("fallbackPort", self.fallback_port.map(|port| port.to_string()));
+        line("portMapping", self.port_mapping.map(|on| on.to_string()));
         line("mdns", self.mdns.map(|on| on.to_string()));
         line("gossip", self.gossip.map(|on| on.to_string()));
         line("cpu", self.cpu.map(quoted));
@@ -316,6 +356,8 @@ mod tests {
 
     const ALL: &str = "labels: [\"tier=edge\"]\nzone: \"7.10\"\nport: 9000\nlisten: \"::1\"\nmdns: false\n\
                        gossip: false\n\
+                       advertise: [seed.example, \"[2001:db8::1]:443\"]\nrelay: false\nrelayLimit: 2Mi\n\
+                       fallbackPort: 443\nportMapping: true\n\
                        cpu: 1500m\nmemory: 512Mi\ninstances: 3\naccelerators: 1500m\npower: 20W\n\
                        denies: [\"wasi:sockets\"]\ncontacts: '/etc/it''s.yaml'\nlinks: '/etc/links.toml'\n\
                        compileTime: 90s\ncompileMemory: 512Mi\ncache: '/var/cache/a'\n\

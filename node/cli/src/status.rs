@@ -5,13 +5,16 @@ use super::describe::resources;
 use super::failure::Failure;
 use super::follow::printable;
 use super::output::{self, Format, Paint};
+use super::paths;
 use bytes::Bytes;
 use orbweave_host::api::finding::{Finding, Level};
 use orbweave_host::api::message::QueueView;
+use orbweave_host::api::paths::Paths;
 use orbweave_host::api::types::Status;
 use orbweave_host::api::{Client, ClientError};
 use orbweave_host::doctor;
 use orbweave_host::state_dir::StateDir;
+use serde::Serialize;
 use std::time::Duration;
 
 /// How long a node may take to stop.
@@ -20,13 +23,22 @@ const STOP_MAX: Duration = Duration::from_secs(30);
 /// How the node is.
 pub async fn run(client: &Client, args: ListArgs) -> Result<(), Failure> {
     let status: Status = client.get("/v1/status").await?;
+    let network = paths::get(client).await?;
     match args.output.format {
-        Format::Json => output::say_json(&status),
-        Format::Text => output::say(&told(&status)),
+        Format::Json => output::say_json(&StatusWithNetwork { status, network }),
+        Format::Text => output::say(&told(&status, network.as_ref())),
     }
 }
 
-fn told(s: &Status) -> String {
+#[derive(Serialize)]
+struct StatusWithNetwork {
+    #[serde(flatten)]
+    status: Status,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    network: Option<Paths>,
+}
+
+fn told(s: &Status, network: Option<&Paths>) -> String {
     let mut text = super::up::told(s);
     if let Some(Finding { level, what, .. }) = doctor::worst(&s.findings) {
         let more = match s.findings.len() - 1 {
@@ -76,6 +88,7 @@ fn told(s: &Status) -> String {
             text.push_str(&format!("  proxies       {} are trusted\n", told.trusted_proxies.join(", ")));
         }
     }
+    text.extend(network.map(paths::status_lines));
     for conflict in &s.conflicts {
         text.push_str(&format!(
             "  conflict      {}\n",

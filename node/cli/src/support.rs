@@ -24,7 +24,7 @@ const EVENTS_MAX: usize = 2_000;
 
 /// What the node is asked for. None of it holds what a workload has in its environment, unless a guest
 /// said it when it failed.
-const ASKED: [&str; 7] = ["status", "nodes", "zones", "workloads", "quotas", "instances", "jobs"];
+const ASKED: [&str; 8] = ["status", "nodes", "paths", "zones", "workloads", "quotas", "instances", "jobs"];
 /// The first of them, which no guest has a word in.
 const WITHOUT_GUESTS: usize = 5;
 

@@ -34,7 +34,8 @@ fn what_up_is_told_reaches_the_process_in_the_background_unchanged() {
         "orbweave up -d --label tier=edge --label zone=north --zone site-7 --port 9000 --listen ::1 --peer {node}@10.0.0.1:8081 \
          --peer {node}@[::1]:8081 --no-mdns --no-gossip --cpu 1500m --memory 512Mi --instances 3 --power 20W --compile-time 90s --compile-memory 1Gi --cache /c --admin-tcp --forget peer --forget no-mdns \
          --tls-cert /a.pem --tls-key /a.key --trusted-proxy 10.0.0.0/8 --trusted-proxy ::1 --allow-network 10.0.0.0/8 \
-         --allow-folder photos=/srv/a=b --scratch 10Gi"
+         --allow-folder photos=/srv/a=b --scratch 10Gi --peer {node}@seed.example:8081 --advertise seed.example \
+         --advertise [2001:db8::1]:443 --relay-limit 2Mi --fallback-port 443 --port-mapping"
     );
     let told = up(&line);
     assert!(told.detach && !told.detached);
@@ -53,6 +54,32 @@ fn what_up_is_told_reaches_the_process_in_the_background_unchanged() {
     for flag in ["contacts", "links", "tls-cert", "tls-key"] {
         let args = up(&format!("orbweave up --{flag} files/a")).node.to_args();
         assert_eq!(args, [OsString::from(format!("--{flag}={}", here.join("files/a").display()))]);
+    }
+}
+
+#[test]
+fn network_flags_are_validated_remembered_and_forgotten() {
+    let told =
+        |before: &Settings, flags: &str| before.clone().told(&up(&format!("orbweave up {flags}")).node);
+    let first =
+        told(&Settings::default(), "--advertise seed.example --no-relay --fallback-port 443 --port-mapping");
+    assert_eq!((first.relay, first.fallback_port, first.port_mapping), (Some(false), Some(443), Some(true)));
+    assert_eq!(told(&first, "-d"), first);
+    assert_eq!(up("orbweave up --no-relay").node.to_args(), ["--no-relay"]);
+    let limited = told(&first, "--relay-limit 1Mi/s");
+    assert_eq!((limited.relay, limited.relay_limit.map(|limit| limit.0)), (None, Some(1 << 20)));
+    let forget = "--forget advertise --forget no-relay --forget relay-limit --forget fallback-port --forget port-mapping";
+    assert_eq!([told(&first, forget), told(&limited, forget)], [Settings::default(), Settings::default()]);
+    for (flags, error) in [
+        ("--advertise 0.0.0.0".to_owned(), "other nodes cannot dial 0.0.0.0"),
+        ("--relay-limit 0".to_owned(), "use --no-relay"),
+        ("--relay-limit fast".to_owned(), "such as 512Ki"),
+        ("--no-relay --relay-limit 1Mi".to_owned(), "cannot be used with"),
+        ("--fallback-port 0".to_owned(), "is not in 1.."),
+        (format!("--peer {}@seed.example", NodeId([7; 32])), "as in seed.example:8081"),
+    ] {
+        let message = refused(&format!("orbweave up {flags}"));
+        assert!(message.contains(error), "{flags}: {message}");
     }
 }
 
@@ -159,7 +186,7 @@ fn what_cannot_be_meant_is_refused_with_the_reason() {
     assert!(refused("orbweave up --memory lots").contains("\"lots\" is no amount of memory"));
     assert!(refused("orbweave up --power 20").contains("\"20\" is no amount of power: write watts"));
     assert!(refused("orbweave up --peer x@1.2.3.4:5").contains("a node id must be 64 hexadecimal digits"));
-    assert!(refused("orbweave up --peer 10.0.0.1:8081").contains("write NODEID@IP:PORT"));
+    assert!(refused("orbweave up --peer 10.0.0.1:8081").contains("write NODEID@HOST:PORT"));
     assert!(refused("orbweave init Fleet").contains("\"Fleet\" is no name"));
     assert!(refused("orbweave join ow1nonsense").contains("TICKET"));
     assert!(refused("orbweave ticket create --ttl 1").contains("\"1\" is no length of time"));

@@ -5,6 +5,8 @@ use super::failure::Failure;
 use super::output::{self, Format};
 use orbweave_host::api::Client;
 use orbweave_host::api::types::{TicketRequest, TicketResponse};
+use orbweave_input::address::is_private;
+use orbweave_trust::Ticket;
 
 /// Makes a ticket. It alone goes to standard output, so that it can be handed on.
 pub async fn run(client: &Client, command: TicketCommand) -> Result<(), Failure> {
@@ -16,6 +18,12 @@ pub async fn run(client: &Client, command: TicketCommand) -> Result<(), Failure>
         Format::Text => {
             let nodes = if uses == 1 { "one node".to_owned() } else { format!("{uses} nodes") };
             output::note(&format!("Good for {nodes} within {ttl}; there: orbweave join TICKET -d"));
+            let ticket = response.ticket.parse::<Ticket>();
+            if ticket.is_ok_and(|ticket| ticket.addresses.iter().all(|address| is_private(address.ip()))) {
+                output::note(
+                    "It has only private addresses: to join from another network, start this node with --advertise HOST",
+                );
+            }
             output::say(&format!("{}\n", response.ticket))
         }
     }

@@ -4,10 +4,11 @@
 use super::args::{NodeArgs, UpArgs};
 use super::failure::Failure;
 use super::settings::Settings;
-use super::{advice, output, remedy};
+use super::{advice, network, output, remedy};
 use orbweave_core::node_info::DENIES_MAX;
 use orbweave_host::api::types::{Status, ZONE_DEFAULT};
 use orbweave_host::api::{AdminServer, Backend};
+use orbweave_host::driver::network::{listen_tcp, wildcard};
 use orbweave_host::driver::{self, LinksFile, NodeHandle, Setup, Storage};
 use orbweave_host::state_dir::{StateDir, last_words, membership};
 use orbweave_ingress::certificate::CertificateFiles;
@@ -18,7 +19,7 @@ use orbweave_model::{Resources, Wall, limit};
 use orbweave_net::PeerAddress;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::io::{IsTerminal, Write};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
@@ -60,7 +61,7 @@ fn options(dir: &StateDir, settings: &Settings) -> Result<UpOptions, Failure> {
         ))
         .fix("name ranges of addresses instead, such as 10.0.0.0/8"));
     }
-    let listen = settings.listen.unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED));
+    let listen = settings.listen.unwrap_or_else(wildcard);
     let port = settings.port.unwrap_or(PORT);
     let loopback = match listen {
         IpAddr::V6(ip) if ip.is_loopback() => listen,
@@ -69,10 +70,11 @@ fn options(dir: &StateDir, settings: &Settings) -> Result<UpOptions, Failure> {
     let mut peers: Vec<PeerAddress> = Vec::new();
     let asked = settings.peers.iter().flatten().cloned().chain(kept_peers(dir));
     for peer in asked {
+        // The driver resolves names.
+        let address = peer.address.socket();
         match peers.iter_mut().find(|p| p.node == peer.node) {
-            Some(known) if known.addresses.contains(&peer.address) => {}
-            Some(known) => known.addresses.push(peer.address),
-            None => peers.push(PeerAddress { node: peer.node, addresses: vec![peer.address] }),
+            Some(known) => known.addresses.extend(address.filter(|at| !known.addresses.contains(at))),
+            None => peers.push(PeerAddress { node: peer.node, addresses: Vec::from_iter(address) }),
         }
     }
     Ok(UpOptions {
@@ -204,6 +206,7 @@ async fn serve(dir: &StateDir, args: &UpArgs) -> Result<(), Failure> {
     let folders = settings.allowed_folders.iter().flatten();
     setup.folders = folders.map(|folder| (folder.name.clone(), folder.path.clone())).collect();
     setup.scratch_bytes = settings.scratch.map(|size| size.0);
+    setup.network = network::options(&settings, &options)?;
     let admin = AdminServer::bind(dir, options.admin).await?;
     let stop = CancellationToken::new();
     let (ready, came_up) = oneshot::channel();
@@ -233,17 +236,18 @@ pub fn can_start(dir: &StateDir, args: &UpArgs, anew: bool) -> Result<(), Failur
     let settings = Settings::remembered(dir)?.told(&args.node);
     links_of(&settings)?;
     let options = options(dir, &settings)?;
+    network::options(&settings, &options)?;
     let refused = |address| move |e| Failure::new(driver::DriverError::Listen(address, e));
     let (http, mesh) = (options.http(), options.mesh());
-    TcpListener::bind(http).map_err(refused(http))?;
+    listen_tcp(http).map_err(refused(http))?;
     if let Some((https, files)) = options.https() {
-        TcpListener::bind(https).map_err(refused(https))?;
+        listen_tcp(https).map_err(refused(https))?;
         Tls::load(files.clone()).map_err(Failure::new)?;
     }
-    TcpListener::bind(mesh).map_err(refused(mesh))?;
+    listen_tcp(mesh).map_err(refused(mesh))?;
     UdpSocket::bind(mesh).map_err(refused(mesh))?;
     if let Some(admin) = options.admin {
-        TcpListener::bind(admin).map_err(refused(admin))?;
+        listen_tcp(admin).map_err(refused(admin))?;
     }
     if !anew && dir.has(&dir.database())? {
         Storage::open(&dir.database()).map_err(|error| remedy::of_store(dir, &error))?;
@@ -327,11 +331,8 @@ pub fn told(status: &Status) -> String {
 
 /// The address at which this machine reaches what listens there. All addresses are none to open.
 fn to_open(listens: SocketAddr) -> SocketAddr {
-    let ip = match listens.ip() {
-        IpAddr::V4(ip) if ip.is_unspecified() => Ipv4Addr::LOCALHOST.into(),
-        IpAddr::V6(ip) if ip.is_unspecified() => Ipv6Addr::LOCALHOST.into(),
-        ip => ip,
-    };
+    // `::` accepts IPv4 too, and many containers have no `::1`.
+    let ip = if listens.ip().is_unspecified() { Ipv4Addr::LOCALHOST.into() } else { listens.ip() };
     SocketAddr::new(ip, listens.port())
 }
 
@@ -358,7 +359,7 @@ mod tests {
     fn an_address_that_is_shown_can_be_opened() {
         let shown = |listens: &str| to_open(listens.parse().unwrap()).to_string();
         assert_eq!(shown("0.0.0.0:8080"), "127.0.0.1:8080");
-        assert_eq!(shown("[::]:8080"), "[::1]:8080");
+        assert_eq!(shown("[::]:8080"), "127.0.0.1:8080");
         assert_eq!(shown("10.0.0.7:8080"), "10.0.0.7:8080");
     }
 }

@@ -3,13 +3,15 @@
 use super::super::settings::{INSTANCES_MAX, PORT_MAX, absolute};
 use super::compile::CompileArgs;
 use super::folder::FolderArg;
+use super::network::NetworkArgs;
 use clap::{Args, ValueEnum};
 use orbweave_ingress::proxies::IpRange;
+use orbweave_input::address::HostPort;
 use orbweave_input::manifest::quantity::{Cpu, Memory, Power};
 use orbweave_model::{Label, NodeId, limit};
 use std::ffi::OsString;
 use std::fmt;
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::str::FromStr;
 
@@ -27,12 +29,15 @@ pub struct NodeArgs {
     /// (TCP, with --tls-cert) [default: 8080]
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..=i64::from(PORT_MAX)))]
     pub port: Option<u16>,
-    /// The address to listen on [default: 0.0.0.0]
+    /// The address to listen on [default: all IPv4 and IPv6 addresses]
     #[arg(long, value_name = "IP")]
     pub listen: Option<IpAddr>,
-    /// A node to ask first; may be repeated
-    #[arg(long = "peer", value_name = "NODEID@IP:PORT")]
+    /// A node to dial first, by IP address or DNS name, with its mesh port; may be repeated
+    #[arg(long = "peer", value_name = "NODEID@HOST:PORT")]
     pub peers: Vec<PeerArg>,
+    /// Advertised addresses, relaying, the TCP fallback and port mapping.
+    #[command(flatten)]
+    pub network: NetworkArgs,
     /// Do not look for nodes on the local network
     #[arg(long)]
     pub no_mdns: bool,
@@ -113,6 +118,16 @@ pub enum Forget {
     Listen,
     /// Nodes to ask first
     Peer,
+    /// The advertised addresses
+    Advertise,
+    /// That the node does not relay
+    NoRelay,
+    /// The relay's rate limit
+    RelayLimit,
+    /// The additional TCP port
+    FallbackPort,
+    /// Port mapping
+    PortMapping,
     /// That there is no look at the local network
     NoMdns,
     /// That there is no gossip
@@ -167,6 +182,7 @@ impl NodeArgs {
         args.extend(self.instances.map(|n| format!("--instances={n}")));
         args.extend(self.labels.iter().map(|l| format!("--label={}={}", l.key, l.value)));
         args.extend(self.peers.iter().map(|p| format!("--peer={}@{}", p.node, p.address)));
+        args.extend(self.network.to_args());
         args.extend(self.cpu.map(|cpu| format!("--cpu={cpu}")));
         args.extend(self.memory.map(|memory| format!("--memory={memory}")));
         args.extend(self.accelerators.map(|n| format!("--accelerators={n}")));
@@ -247,22 +263,22 @@ impl fmt::Display for InterfaceArg {
     }
 }
 
-/// A node and one of its addresses: `NODEID@IP:PORT`.
+/// A node and one of its addresses: `NODEID@HOST:PORT`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PeerArg {
     /// The node.
     pub node: NodeId,
     /// Its address.
-    pub address: SocketAddr,
+    pub address: HostPort,
 }
 
 impl FromStr for PeerArg {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let (node, address) = text.split_once('@').ok_or("write NODEID@IP:PORT")?;
+        let (node, address) = text.split_once('@').ok_or("write NODEID@HOST:PORT")?;
         let node = node.parse().map_err(|e| format!("{e}"))?;
-        let address = address.parse().map_err(|_| format!("{address:?} is no IP:PORT"))?;
+        let address = address.parse().map_err(|e| format!("{e}"))?;
         Ok(Self { node, address })
     }
 }

@@ -1,0 +1,67 @@
+//! The flags for networks with NAT and firewalls.
+
+use clap::Args;
+use orbweave_input::address::Advertised;
+use orbweave_input::manifest::quantity::Memory;
+use std::fmt;
+use std::str::FromStr;
+
+/// Below this rate, heartbeats and handshakes would be dropped.
+const RELAY_LIMIT_MIN: Memory = Memory(16 << 10);
+
+/// How a node is reached, and whether it relays for others.
+#[derive(Debug, Clone, PartialEq, Args)]
+pub struct NetworkArgs {
+    /// An IP address or DNS name at which other nodes reach this one, such as a cloud VM's public address; may be
+    /// repeated [default port: the mesh port]
+    #[arg(long, value_name = "HOST[:PORT]")]
+    pub advertise: Vec<Advertised>,
+    /// Do not relay traffic between other members, as on a metered link
+    #[arg(long, conflicts_with = "relay_limit")]
+    pub no_relay: bool,
+    /// Bytes per second to relay for each peer at most, such as 2Mi [default: 16Mi]
+    #[arg(long, value_name = "SIZE")]
+    pub relay_limit: Option<RelayLimit>,
+    /// Also accept peers that cannot use UDP on this TCP port, usually 443 [default: only on the mesh port]
+    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
+    pub fallback_port: Option<u16>,
+    /// Have the router forward the mesh port to this node, by UPnP, NAT-PMP or PCP
+    #[arg(long)]
+    pub port_mapping: bool,
+}
+
+impl NetworkArgs {
+    /// The same flags as text, for the process in the background.
+    pub fn to_args(&self) -> Vec<String> {
+        let mut args: Vec<String> = self.advertise.iter().map(|at| format!("--advertise={at}")).collect();
+        args.extend(self.no_relay.then(|| "--no-relay".to_owned()));
+        args.extend(self.relay_limit.map(|limit| format!("--relay-limit={limit}")));
+        args.extend(self.fallback_port.map(|port| format!("--fallback-port={port}")));
+        args.extend(self.port_mapping.then(|| "--port-mapping".to_owned()));
+        args
+    }
+}
+
+/// Bytes per second.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct RelayLimit(pub u64);
+
+impl FromStr for RelayLimit {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let Ok(Memory(bytes)) = Memory::any(text.strip_suffix("/s").unwrap_or(text)) else {
+            return Err("write bytes per second, such as 512Ki or 2Mi".to_owned());
+        };
+        if bytes < RELAY_LIMIT_MIN.0 {
+            return Err(format!("the lowest limit is {RELAY_LIMIT_MIN}; to relay nothing, use --no-relay"));
+        }
+        Ok(Self(bytes))
+    }
+}
+
+impl fmt::Display for RelayLimit {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        Memory(self.0).fmt(f)
+    }
+}
