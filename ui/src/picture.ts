@@ -4,8 +4,10 @@ import type {
   InstanceView,
   LinkView,
   MeshEvent,
+  NetworkView,
   NodeView,
   Pass,
+  PathView,
   RolloutView,
   Sky,
   Status,
@@ -34,6 +36,7 @@ export class Picture {
   /** How far the node's clock is ahead of this machine's. */
   ahead = 0;
   status: Told<Status> | undefined;
+  network: NetworkView | undefined;
   mayChange = false;
   instancesLeftOut = 0;
   events: MeshEvent[] = [];
@@ -45,6 +48,8 @@ export class Picture {
   /** When other zones told of their nodes, by the node's clock. */
   readonly beyond = new Map<string, Told<{ atMs: number }>>();
   readonly links = new Map<string, Told<LinkView>>();
+  /** The paths of this node's links, by peer. */
+  readonly paths = new Map<string, Told<PathView>>();
 
   /** Takes a line in. */
   take(line: Line, now: number): void {
@@ -60,6 +65,12 @@ export class Picture {
         break;
       case "status":
         this.status = { ...(value as Status), toldAt: now };
+        break;
+      case "network":
+        this.network = value as NetworkView | undefined;
+        break;
+      case "path":
+        set(this.paths, id, value, now);
         break;
       case "reader":
         this.mayChange = (value as { mayChange: boolean }).mayChange;

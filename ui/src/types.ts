@@ -49,6 +49,22 @@ export interface NodeView {
   lastHeardMs?: number;
 }
 
+export interface NetworkView {
+  addresses: string[];
+  observed: string[];
+  nat: "unknown" | "none" | "consistent" | "undetermined" | "symmetric";
+  relayBytesPerSecond?: number;
+}
+
+export interface PathView {
+  peer: string;
+  name: string;
+  kind: "direct" | "tcp" | "relayed" | "none";
+  address?: string;
+  viaName?: string;
+  why: string;
+}
+
 export interface ZoneView {
   name: string;
   own: boolean;

@@ -62,8 +62,8 @@ export const FONT = '500 12px system-ui, "Segoe UI", Roboto, sans-serif';
 export function way(pen: CanvasRenderingContext2D, quality: Quality, ink: Ink): void {
   pen.strokeStyle = ink.quiet;
   pen.lineWidth = quality === "good" ? 1.4 : 1;
-  pen.globalAlpha = { good: 0.5, fair: 0.35, slow: 0.45, unknown: 0.2 }[quality];
-  pen.setLineDash(quality === "slow" ? [2, 5] : []);
+  pen.globalAlpha = { good: 0.5, fair: 0.35, slow: 0.45, unknown: 0.2, relayed: 0.8 }[quality];
+  pen.setLineDash(quality === "slow" ? [2, 5] : quality === "relayed" ? [8, 5] : []);
 }
 
 type Box = [left: number, top: number, right: number, bottom: number];

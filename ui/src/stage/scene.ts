@@ -21,8 +21,9 @@ export interface Spot {
   place: Place | undefined;
 }
 
-/** How long a round trip takes; not known yet in a new mesh, but where this node is an end of it. */
-export type Quality = "good" | "fair" | "slow" | "unknown";
+/** How long a round trip takes; not known yet in a new mesh, but where this node is an end of it. A relayed
+ * link of this node is drawn as such, whatever its round trip. */
+export type Quality = "good" | "fair" | "slow" | "unknown" | "relayed";
 
 /** Up to so many nodes all ways between them are drawn: members of a zone are linked to one another. */
 const ALL_WAYS_MAX = 12;
@@ -108,7 +109,7 @@ export function scene(picture: Picture, sky: Sky | undefined, clock: number): Sc
   return {
     mode,
     spots,
-    ways,
+    ways: withPaths(ways, picture, nodes.find((node) => node.self)?.id),
     orbits: orbits.filter((orbit) => known.has(orbit.node)),
     contacts: open.flatMap(({ node, station }) => (station ? [{ satellite: node, station }] : [])),
     zones: [...picture.zones.values()]
@@ -116,6 +117,16 @@ export function scene(picture: Picture, sky: Sky | undefined, clock: number): Sc
       .map(({ name, members, state }) => ({ name, members, isLost: state === "Lost" })),
     at,
   };
+}
+
+/** Marks the relayed links of this node, and removes those without a path. */
+function withPaths(ways: Way[], picture: Picture, own: string | undefined): Way[] {
+  return ways.flatMap((way): Way[] => {
+    const peer = way.from === own ? way.to : way.to === own ? way.from : "";
+    const kind = picture.paths.get(peer)?.kind;
+    if (kind === "none") return [];
+    return [kind === "relayed" ? { ...way, quality: "relayed" } : way];
+  });
 }
 
 /** Ways between nodes of a small zone of which nobody has told the quality. */

@@ -14,7 +14,7 @@ const SAYS: Record<Shape, string> = {
 /** What the signs in the picture mean: those that are in it. */
 export function Legend({ picture, sky, clock }: { picture: Picture; sky: Sky | undefined; clock: number }) {
   const shapes = new Set([...picture.nodes.values()].map(nodeShape));
-  const { mode, contacts } = scene(picture, sky, clock);
+  const { mode, contacts, ways } = scene(picture, sky, clock);
   const slow = [...picture.links.values()].some(({ rttUs }) => quality(rttUs) === "slow");
   return (
     <p class="legend">
@@ -33,6 +33,11 @@ export function Legend({ picture, sky, clock }: { picture: Picture; sky: Sky | u
       <span>
         <i class="line good" /> link
       </span>
+      {ways.some((way) => way.quality === "relayed") && (
+        <span>
+          <i class="line relayed" /> relayed
+        </span>
+      )}
       {slow && (
         <span>
           <i class="line slow" /> over 120 ms

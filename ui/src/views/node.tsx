@@ -1,3 +1,4 @@
+import { natText, pathText } from "../paths";
 import type { Picture } from "../picture";
 import { instanceShape, Mark, nodeShape } from "../shape";
 import { nextPasses, openPasses } from "../sky";
@@ -6,6 +7,8 @@ import { ago, bytes, cores, count, countdown, short } from "../words";
 import { Command } from "./command";
 import { Events } from "./events";
 import { said } from "./nodes";
+
+const PATHS_SHOWN = 40;
 
 interface Props {
   picture: Picture;
@@ -33,6 +36,8 @@ export function NodePage({ picture, sky, id, clock }: Props) {
   const known = sky ? picture.passes(sky).filter((pass) => pass.node === id || pass.station === id) : [];
   const passes = [...openPasses(known, now), ...nextPasses(known, now)];
   const labels = Object.entries(node.labels);
+  const path = picture.paths.get(id);
+  const network = node.self ? picture.network : undefined;
   return (
     <article data-shown-node={id}>
       <a class="back" href="#/">
@@ -53,12 +58,31 @@ export function NodePage({ picture, sky, id, clock }: Props) {
           </>
         )}
         <dt>Addresses</dt>
-        <dd>{node.addresses.join(", ")}</dd>
+        <dd>{(network ?? node).addresses.join(", ")}</dd>
+        {path && (
+          <>
+            <dt>Path</dt>
+            <dd data-path={path.kind}>{pathText(path)}</dd>
+          </>
+        )}
+        {network && (
+          <>
+            <dt>NAT</dt>
+            <dd>{natText(network)}</dd>
+            <dt>Relay</dt>
+            <dd>
+              {network.relayBytesPerSecond
+                ? `up to ${bytes(network.relayBytesPerSecond)}/s for each peer`
+                : "off"}
+            </dd>
+          </>
+        )}
         <dt>Id</dt>
         <dd>
           <code>{short(id)}</code>
         </dd>
       </dl>
+      {network && <Paths picture={picture} />}
       {passes[0] && (
         <>
           <h3>Passes</h3>
@@ -101,6 +125,27 @@ export function NodePage({ picture, sky, id, clock }: Props) {
       <h3>What happened</h3>
       <Events picture={picture} events={events} everything clock={clock} />
     </article>
+  );
+}
+
+/** The paths of this node's links, the indirect ones first. */
+function Paths({ picture }: { picture: Picture }) {
+  const paths = [...picture.paths.values()].sort(
+    (a, b) => Number(a.kind === "direct") - Number(b.kind === "direct") || a.name.localeCompare(b.name),
+  );
+  if (paths.length === 0) return null;
+  return (
+    <>
+      <h3>Paths to peers</h3>
+      <ul class="plain">
+        {paths.slice(0, PATHS_SHOWN).map((path) => (
+          <li key={path.peer} data-path={path.kind}>
+            <a href={`#/nodes/${path.peer}`}>{path.name}</a> <span class="state">{pathText(path)}</span>
+          </li>
+        ))}
+      </ul>
+      {paths.length > PATHS_SHOWN && <p class="more">and {paths.length - PATHS_SHOWN} more</p>}
+    </>
   );
 }
 

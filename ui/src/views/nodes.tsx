@@ -1,4 +1,5 @@
 import { Fragment } from "preact";
+import { pathSummary } from "../paths";
 import type { Picture, Told } from "../picture";
 import { Mark, nodeShape } from "../shape";
 import type { NodeView, ZoneView } from "../types";
@@ -87,10 +88,12 @@ export function said(node: Told<NodeView>, picture: Picture, clock: number): str
   const silence = node.lastHeardMs === undefined ? undefined : clock - node.toldAt + node.lastHeardMs;
   const since = silence === undefined ? "" : `, not heard for ${span(silence)}`;
   const service = node.service === "open" ? "" : ", takes nothing new";
+  const path = picture.paths.get(node.id);
+  const via = path && !(path.kind === "none" && node.scheduled) ? `, ${pathSummary(path)}` : "";
   switch (node.state) {
     case "Alive":
       if (node.self) return `this node${service}`;
-      return `alive${node.rttUs === undefined ? "" : `, ${roundTrip(node.rttUs)} away`}${service}`;
+      return `alive${node.rttUs === undefined ? "" : `, ${roundTrip(node.rttUs)} away`}${via}${service}`;
     case "Dark": {
       const until = node.darkUntilMs;
       return until

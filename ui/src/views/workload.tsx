@@ -1,5 +1,6 @@
 import { useEffect, useState } from "preact/hooks";
 import { get } from "../api";
+import { local } from "../paths";
 import type { Picture } from "../picture";
 import { instanceShape, Mark } from "../shape";
 import type { InstanceView, MeshEvent, RolloutView, Why } from "../types";
@@ -83,9 +84,7 @@ export function WorkloadPage({ picture, name, clock }: { picture: Picture; name:
       {host && picture.status && (
         <p>
           To ask it:{" "}
-          <Command
-            text={`curl -H 'Host: ${host}' ${picture.status.ports.http.replace("0.0.0.0", "localhost")}${route.path ?? ""}`}
-          />
+          <Command text={`curl -H 'Host: ${host}' ${local(picture.status.ports.http)}${route.path ?? ""}`} />
         </p>
       )}
       {picture.mayChange && <Call workload={name} />}
