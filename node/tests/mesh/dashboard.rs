@@ -43,6 +43,10 @@ async fn the_page_shows_what_the_api_says_and_follows_a_kill() {
         let row = on_page[node.id.to_string()].as_str().unwrap();
         let replicas = mesh.nodes[0].holders("hello").await.iter().filter(|id| **id == node.id).count();
         assert!(row.contains(&node.name) && row.contains(&format!("{replicas} replica")), "{row}");
+        if !node.this {
+            let row = format!("document.querySelector('[data-node=\"{}\"]')", node.id);
+            page.until(&format!("{row}?.innerText.includes('direct')")).await;
+        }
     }
     assert_eq!(on_page.as_object().unwrap().len(), nodes.len());
     let workloads: Vec<WorkloadView> = mesh.nodes[0].get("/v1/workloads").await;

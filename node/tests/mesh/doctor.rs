@@ -5,6 +5,9 @@ use orbweave_node::api::event::EventKind;
 use orbweave_node::api::finding::{Finding, Level};
 use orbweave_node::api::types::Status;
 use orbweave_node::state_dir::KeyFile;
+use orbweave_trust::Ticket;
+use serde_json::{Value, json};
+use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
@@ -191,5 +194,75 @@ async fn a_support_bundle_tells_how_a_node_is_and_none_of_its_secrets() {
         "\"name\": \"hello\"",
     ] {
         assert!(bundle.contains(word), "{word} is not in\n{bundle}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn paths_and_advertised_names_are_shown_by_nodes_status_describe_and_metrics() {
+    let _turn = turn().await;
+    let flags: &[&str] = &["--advertise=localhost", "--relay-limit=2Mi"];
+    let mesh = Mesh::start(&[("n1", flags), ("n2", &["--no-relay"])]).await;
+    let (n1, n2) = (&mesh.nodes[0], &mesh.nodes[1]);
+    let nodes: Value = until("a direct path", secs(30), async || {
+        let nodes: Value = n1.run(&["nodes", "-o", "json"]).await.json();
+        (nodes[1]["path"]["kind"] == "direct").then_some(nodes)
+    })
+    .await;
+    let address = format!("127.0.0.1:{}", n2.port + 1);
+    assert_eq!((&nodes[0]["path"], &nodes[1]["path"]["address"]), (&Value::Null, &json!(address)));
+    let table = n1.run(&["nodes"]).await.ok();
+    assert!(table.contains(" PATH ") && table.contains(" direct "), "{table}");
+    let described = n1.run(&["describe", "n2"]).await.ok();
+    assert!(described.contains(&format!("Path         direct to {address} (")), "{described}");
+    let status = n1.run(&["status"]).await.ok();
+    for line in [format!("addresses     localhost:{}, ", n1.port + 1), format!("n2: direct to {address}")] {
+        assert!(status.contains(&line), "{line} is not in\n{status}");
+    }
+    for (node, limit) in [(n1, json!(2 << 20)), (n2, Value::Null)] {
+        let status: Value = node.run(&["status", "-o", "json"]).await.json();
+        assert_eq!((&status["name"], &status["network"]["relayBytesPerSecond"]), (&json!(node.name), &limit));
+    }
+    let metrics = String::from_utf8(n1.client.get_bytes("/metrics").await.unwrap().to_vec()).unwrap();
+    for sample in [
+        "orbweave_paths{path=\"direct\"} 1",
+        "orbweave_path_info{peer=\"n2\"",
+        "orbweave_relayed_bytes_total 0",
+    ] {
+        assert!(metrics.contains(sample), "{sample} is not in\n{metrics}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_failed_join_lists_its_attempts_and_a_peer_name_makes_it_succeed() {
+    let _turn = turn().await;
+    let mut mesh = Mesh::prepare(&[("n1", &[]), ("n2", &[])]);
+    mesh.found().await;
+    let ticket: Ticket = mesh.ticket(1, secs(600)).await.parse().unwrap();
+    // Nothing listens on n2's dashboard port.
+    let nowhere = SocketAddr::from(([127, 0, 0, 1], mesh.nodes[1].port + 2));
+    let peer = format!("--peer={}@localhost:{}", ticket.issuer, mesh.nodes[0].port + 1);
+    let ticket = Ticket { addresses: vec![nowhere], ..ticket }.to_string();
+    let port = format!("--port={}", mesh.nodes[1].port);
+    let error = mesh.nodes[1].run(&["join", &ticket, &port, "--listen=127.0.0.1"]).await.failed();
+    assert!(error.contains(&format!("{nowhere}  UDP: ")) && error.contains("likely cause: "), "{error}");
+
+    mesh.nodes[1].spawn(&["join", &ticket, "--name", "n2", &peer]);
+    mesh.nodes[1].ready().await;
+    mesh.all_see_all(secs(30)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_fallback_port_that_is_taken_stops_the_start_with_advice() {
+    let _turn = turn().await;
+    let mesh = Mesh::prepare(&[("n1", &[])]);
+    let node = &mesh.nodes[0];
+    node.run(&["init", "test"]).await.ok();
+    let taken = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    for (port, cause) in [(node.port, "HTTP ingress"), (taken.local_addr().unwrap().port(), "cannot listen")]
+    {
+        let ports = [format!("--port={}", node.port), format!("--fallback-port={port}")];
+        let error =
+            node.run(&["up", "-d", "--listen=127.0.0.1", "--no-mdns", &ports[0], &ports[1]]).await.failed();
+        assert!(error.contains(cause) && error.contains("choose another --fallback-port"), "{error}");
     }
 }

@@ -17,12 +17,12 @@ fn ip(args: &str) -> Result<(), String> {
 }
 
 impl Lan {
-    fn new() -> Result<Self, String> {
+    fn new(test: &str) -> Result<Self, String> {
         if !rustix::process::geteuid().is_root() {
             return Err("it takes root to make network namespaces".to_owned());
         }
         let id = std::process::id();
-        let lan = Self { names: [format!("ow-a-{id}"), format!("ow-b-{id}")] };
+        let lan = Self { names: [format!("ow-{test}-a-{id}"), format!("ow-{test}-b-{id}")] };
         let [a, b] = &lan.names;
         ip(&format!("netns add {a}"))?;
         ip(&format!("netns add {b}"))?;
@@ -62,7 +62,7 @@ async fn sees_two(node: &Node) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_nodes_on_a_local_network_need_no_address() {
     let _turn = turn().await;
-    let lan = match Lan::new() {
+    let lan = match Lan::new("mdns") {
         Ok(lan) => lan,
         Err(why) => return println!("SKIPPED, nothing was tested: {why}"),
     };
@@ -91,5 +91,29 @@ async fn two_nodes_on_a_local_network_need_no_address() {
     for node in &mut mesh.nodes {
         node.ready().await;
         sees_two(node).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_ingress_accepts_both_ip_versions_by_default_even_with_bindv6only() {
+    let _turn = turn().await;
+    let lan = match Lan::new("dual") {
+        Ok(lan) => lan,
+        Err(why) => return println!("SKIPPED, nothing was tested: {why}"),
+    };
+    let namespace = &lan.names[0];
+    ip(&format!("netns exec {namespace} sysctl -qw net.ipv6.bindv6only=1")).unwrap();
+    let mut mesh = Mesh::prepare(&[("n1", &[])]);
+    let node = &mut mesh.nodes[0];
+    node.run(&["init", "lan"]).await.ok();
+    start(node, namespace, &["up"]);
+    node.ready().await;
+    for host in ["10.77.0.1", "::1"] {
+        for port in [node.port, node.port + 1] {
+            let connect = format!(": <>/dev/tcp/{host}/{port}");
+            let status =
+                Command::new("ip").args(["netns", "exec", namespace, "bash", "-c", &connect]).status();
+            assert!(status.unwrap().success(), "{host} port {port}");
+        }
     }
 }

@@ -4,8 +4,9 @@
 
 use minicbor::{Decode, Encode};
 use orbweave_golden::pinned;
-use orbweave_model::{MeshId, wire};
+use orbweave_model::{MeshId, NodeId, wire};
 use orbweave_node::api::handshake::{Hello, JoinRequest, JoinResponse, mesh_of_hello};
+use orbweave_node::doctor::pairs::LinkList;
 use orbweave_node::ingress::frame::{
     HEAD_BYTES_MAX, Header, INVOKE_BYTES_MAX, InvokeAnswer, InvokeHead, RequestHead, ResponseHead,
     WireFailure, abort_body, close_body, head_bytes, read_chunk, read_head, write_chunk,
@@ -33,6 +34,13 @@ fn what_is_said_at_the_door_has_the_bytes_that_it_always_had() {
         documents: vec![b"one".to_vec().into(), b"two".to_vec().into()],
     };
     assert_eq!(JoinResponse::decode(&pinned!("join-response", &response.encode())), Ok(response));
+}
+
+#[test]
+fn a_list_of_links_keeps_its_encoding() {
+    let list = LinkList { relays: true, linked: [NodeId([1; 32]), NodeId([2; 32])].into() };
+    let golden = pinned!("link-list", &wire::encode(&list));
+    assert_eq!(wire::decode_open("a list of links", &golden, golden.len()), Ok(list));
 }
 
 #[test]
