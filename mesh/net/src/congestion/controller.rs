@@ -20,7 +20,7 @@ pub(super) const DRAIN_PERIOD: Duration = Duration::from_secs(10);
 const DRAIN_HOLD_MIN: Duration = Duration::from_millis(100);
 /// The share of the BDP that is in flight during a drain.
 const DRAIN_GAIN: f64 = 0.75;
-/// A drain that changes the base RTT by a factor outside this range may have left a queue, and is repeated.
+/// A drain that changes the base RTT by a factor outside this range is repeated: a queue may be left.
 const DRAIN_SETTLED: Range<f64> = 0.8..1.5;
 /// A mean RTT above this multiple of the lowest sample is attributed to a queue, not to jitter.
 const JITTER_MAX: f64 = 1.5;
@@ -38,7 +38,7 @@ const STARTUP_DELAY_MAX: f64 = 0.125;
 /// Below this window, startup adds two bytes per acknowledged byte instead of one.
 const FAST_STARTUP_BYTES: u64 = 512 * 1024;
 /// The queue that a flow aims for is the geometric mean of this and its BDP.
-const QUEUE_SCALE_BYTES: f64 = 64.0 * 1024.0;
+const QUEUE_SCALE_BYTES: f64 = 16.0 * 1024.0;
 /// The queue of a longer path is sized as if it had this RTT.
 const QUEUE_RTT_MAX: Duration = Duration::from_millis(200);
 /// Sustained loss of up to this share of the delivered bytes counts as random.

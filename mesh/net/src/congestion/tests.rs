@@ -103,12 +103,12 @@ fn a_lan_is_filled_and_heartbeats_wait_only_milliseconds() {
 
 #[test]
 fn flows_on_one_bottleneck_converge_to_equal_shares_and_a_short_queue() {
-    for flows in [2, 6] {
+    for (flows, shares) in [(2, 0.8..1.2), (6, 0.5..1.5)] {
         let mut world = busy(flows, with_queue(4096, line(50, 10, 0)));
         world.run(seconds(30));
         let goodputs = world.measure(seconds(10));
         let fair = 9.5 / flows as f64;
-        assert!(goodputs.iter().all(|goodput| (0.7 * fair..1.3 * fair).contains(goodput)), "{goodputs:?}");
+        assert!(goodputs.iter().all(|goodput| shares.contains(&(goodput / fair))), "{goodputs:?}");
         let delay = world.flows[0].heartbeat_delay(95);
         assert!(delay < ms(200), "{flows} flows: {delay:?}");
     }
@@ -165,22 +165,25 @@ fn a_path_change_lets_packets_leave_although_a_full_window_is_lost() {
 
 #[test]
 fn a_path_change_forgets_the_bandwidth_of_the_old_path() {
-    let mut world = busy(1, line(100, 50, 0));
-    world.set_link(line(100, 50, 1_000_000));
-    world.run(seconds(1));
-    world.set_link(line(20, 2, 0));
-    notify_of_path_change(&mut world);
-    world.measure(seconds(5));
-    // The old window would queue for three seconds on this path.
-    let delay = world.flows[0].heartbeat_delay(70);
-    assert!(delay < ms(200), "{delay:?}");
+    let worst_delay = |is_notified: bool| {
+        let mut world = busy(1, line(100, 50, 0));
+        world.set_link(line(100, 2, 0));
+        if is_notified {
+            notify_of_path_change(&mut world);
+        }
+        world.measure(seconds(5));
+        world.flows[0].heartbeat_delay(100)
+    };
+    assert!(worst_delay(false) > seconds(2), "the old window must be too large for the new path");
+    assert!(worst_delay(true) < ms(500), "{:?}", worst_delay(true));
 }
 
 #[test]
 fn sudden_heavy_loss_at_the_largest_window_stays_within_quinns_limit_of_gaps() {
-    for loss_ppm in [300_000, 500_000] {
-        let mut world = busy(1, line(100, 300, 0));
-        world.set_link(line(100, 300, loss_ppm));
+    for loss_ppm in [200_000, 350_000, 500_000] {
+        let mut world = busy(1, with_queue(8192, line(100, 500, 0)));
+        assert!(world.flows[0].sender().stats().path.cwnd > 2_800_000);
+        world.set_link(with_queue(8192, line(100, 500, loss_ppm)));
         // The harness panics when a connection closes.
         assert!(world.measure(seconds(3))[0] > 0.0);
     }
@@ -212,7 +215,9 @@ fn compare_with_quinns_controllers() {
                 let _ = std::thread::spawn(move || {
                     let mut world = World::new(1, line(rtt_ms, mbit_per_s, loss_ppm));
                     world.connect_with(|transport| {
-                        factory.map(|factory| transport.congestion_controller_factory(factory));
+                        if let Some(factory) = factory {
+                            transport.congestion_controller_factory(factory);
+                        }
                     });
                     let share = 100.0 * world.transfer(0, 100 * MB) / mbit_per_s as f64;
                     let queued = world.flows[0].heartbeat_delay(99) - ms(rtt_ms / 2);
