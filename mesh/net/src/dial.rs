@@ -11,7 +11,7 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use orbweave_model::NodeId;
 use orbweave_model::limit::ADDRESSES_MAX;
-use orbweave_paths::peer_address;
+use orbweave_paths::{PathKind, peer_address};
 use quinn::Connection;
 use std::net::SocketAddr;
 use std::sync::{Arc, PoisonError};
@@ -26,7 +26,8 @@ pub(crate) enum Via {
 }
 
 /// Starts a dial, unless one to this peer is running.
-pub(crate) fn start(shared: &Arc<Shared>, to: PeerAddress, via: Via) {
+pub(crate) fn start(shared: &Arc<Shared>, mut to: PeerAddress, via: Via) {
+    to.addresses.sort_by_key(|address| address.ip().is_loopback());
     let mut dials = shared.dials.lock().unwrap_or_else(PoisonError::into_inner);
     if dials.len() >= DIALS_MAX {
         return count(&shared.counts.dials_dropped);
@@ -58,7 +59,10 @@ async fn dial(shared: &Arc<Shared>, to: &PeerAddress, via: Via) {
         linked(shared, connection, admitted, shared.id, None).await;
         Ok(())
     };
-    if let Err(error) = result.await {
+    // An error is of no interest if the peer's own dial succeeded.
+    if let Err(error) = result.await
+        && !(matches!(error, NetError::Unreachable { .. }) && shared.links.get(&to.node).is_some())
+    {
         // That TCP passes beside an emulated link means nothing.
         if matches!(error, NetError::Unreachable { .. }) && shared.options.emulated.is_none() {
             let (shared, to) = (Arc::clone(shared), to.clone());
@@ -85,7 +89,9 @@ async fn connect(shared: &Shared, to: &PeerAddress, via: Via) -> Result<Connecti
 async fn through_relay(shared: &Shared, to: &PeerAddress) -> Option<Connection> {
     sleep(RELAY_DIAL_DELAY).await;
     shared.socket.with_paths(|paths, now| {
-        paths.seek(now, to.node);
+        if !paths.has_route(now, to.node) {
+            paths.seek(now, to.node);
+        }
         if paths.addresses_of(to.node).is_empty() {
             paths.set_peer_addresses(now, to.node, &to.addresses);
         }
@@ -100,10 +106,6 @@ async fn through_relay(shared: &Shared, to: &PeerAddress) -> Option<Connection> 
         }
     };
     timeout(DIAL_DEADLINE, route).await.ok()?;
-    // The peer's own dial may have won meanwhile.
-    if shared.socket.with_paths(|paths, now| paths.path_of(now, to.node)).is_some_and(|p| p.rtt.is_some()) {
-        return None;
-    }
     handshake(shared, to.node, peer_address(to.node)).await
 }
 
@@ -116,6 +118,11 @@ async fn through_tunnel(shared: &Shared, to: &PeerAddress) -> Option<Connection>
 }
 
 async fn handshake(shared: &Shared, peer: NodeId, address: SocketAddr) -> Option<Connection> {
+    // The peer's own dial may have won meanwhile.
+    let path = shared.socket.with_paths(|paths, now| paths.path_of(now, peer));
+    if path.is_some_and(|path| path.path != PathKind::None) {
+        return None;
+    }
     let connected = endpoint::connect_one(&shared.endpoint, address, &tls::server_name(&peer)).await;
     connected.inspect_err(|error| debug!(peer = %peer.short(), %error, "a handshake failed")).ok()
 }
@@ -125,16 +132,21 @@ pub(crate) async fn first_tunnel(shared: &Shared, to: &PeerAddress) -> Option<Op
     if shared.options.emulated.is_some() {
         return None;
     }
+    // Another site may use the same private address.
+    let own = shared.addresses.local();
+    let addresses = to.addresses.iter().filter(|address| !own.contains(address));
     let attempt = |(index, address): (u32, &SocketAddr)| {
         let address = *address;
         async move {
             sleep(DIAL_STAGGER * index).await;
             let opened = tunnel::open(&shared.socket, &shared.tls, Some(to.node), address).await;
+            if opened.is_ok() {
+                shared.socket.with_paths(|paths, _| paths.handle_reached_at(to.node, address));
+            }
             opened.inspect_err(|error| debug!(peer = %to.node.short(), %address, %error, "no tunnel")).ok()
         }
     };
-    let mut attempts: FuturesUnordered<_> =
-        (0..).zip(&to.addresses).take(ADDRESSES_MAX).map(attempt).collect();
+    let mut attempts: FuturesUnordered<_> = (0..).zip(addresses).take(ADDRESSES_MAX).map(attempt).collect();
     loop {
         if let Some(tunnel) = attempts.next().await? {
             return Some(tunnel);

@@ -30,6 +30,10 @@ pub(crate) const TUNNEL_DIAL_DELAY: Duration = Duration::from_secs(1);
 pub(crate) const TUNNEL_DIALS_MAX: usize = 16;
 /// Incoming tunnels whose peer is not linked yet.
 pub(crate) const STRANGER_TUNNELS_MAX: usize = 128;
+/// The same from one IPv4 address or IPv6 /64.
+pub(crate) const STRANGER_TUNNELS_PER_SOURCE_MAX: usize = 24;
+/// How long the path of a closed link is kept, so that the close frame can take it.
+pub(crate) const CLOSE_GRACE: Duration = Duration::from_millis(20);
 /// Tunnels to one peer; the oldest makes room.
 pub(crate) const TUNNELS_PER_PEER_MAX: usize = 4;
 /// A tunnel closes after this long without a datagram, or without a link to its peer.

@@ -5,6 +5,7 @@ use crate::limit::{
     BLOB_FETCHES_PER_PEER_MAX, BLOB_SERVES_PER_PEER_MAX, INTERNAL_STREAMS_MAX, LINK_WINDOW_BYTES, LINKS_MAX,
     SIMULTANEOUS_WINDOW, STREAMS_PER_LINK_MAX,
 };
+use crate::socket::canonical;
 use orbweave_model::NodeId;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -18,6 +19,8 @@ use tokio::sync::Semaphore;
 pub(crate) struct Link {
     pub(crate) peer: NodeId,
     pub(crate) connection: quinn::Connection,
+    /// The connection's remote address at admission.
+    pub(crate) home: SocketAddr,
     /// Where the peer listens, unless the handshake was relayed or tunnelled.
     pub(crate) address: Option<SocketAddr>,
     /// The peer's, if both sides exchange path frames.
@@ -39,6 +42,7 @@ impl Link {
     pub(crate) fn new(connection: quinn::Connection, admitted: Admitted, dialler: NodeId) -> Self {
         Self {
             peer: admitted.peer,
+            home: canonical(connection.remote_address()),
             connection,
             address: admitted.address,
             features: admitted.features,
@@ -140,6 +144,10 @@ impl Links {
 
     pub(crate) fn peers(&self) -> Vec<NodeId> {
         self.read().values().filter(|link| link.is_alive()).map(|link| link.peer).collect()
+    }
+
+    pub(crate) fn all(&self) -> Vec<Arc<Link>> {
+        self.read().values().cloned().collect()
     }
 
     /// Puts a link in. The caller holds `changes`.

@@ -4,13 +4,12 @@ use crate::counters::count;
 use crate::dispatch::accept_streams;
 use crate::hello::{self, Accepted, Admitted, PendingVerdict, close, udp_address};
 use crate::limit::{
-    HANDSHAKES_BEFORE_RETRY, HANDSHAKES_MAX, HELLO_DEADLINE, STRANGER_TUNNELS_MAX, SUPERSEDED_GRACE,
-    SUPERSEDED_LINGER,
+    CLOSE_GRACE, HANDSHAKES_BEFORE_RETRY, HANDSHAKES_MAX, HELLO_DEADLINE, SUPERSEDED_GRACE, SUPERSEDED_LINGER,
 };
 use crate::link::{self, Installed, Link};
 use crate::net::Shared;
 use crate::socket::canonical;
-use crate::{NetError, NetEvent, introduction, tls, tunnel};
+use crate::{NetError, NetEvent, introduction, tls};
 use futures::FutureExt;
 use orbweave_model::NodeId;
 use orbweave_model::limit::DATAGRAM_BYTES_MAX;
@@ -18,39 +17,12 @@ use orbweave_paths::{LinkInfo, SessionInfo};
 use quinn::ConnectionError;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
-use std::time::Duration;
-use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use tracing::debug;
 
 /// The TLS exporter label of the secret that authenticates path frames.
 const SESSION_LABEL: &[u8] = b"EXPORTER-orbweave-paths-v1";
-
-/// Accepts tunnels: those that libp2p handed over from the mesh port, and those on the fallback port.
-pub(crate) async fn accept_tunnels(
-    shared: Arc<Shared>,
-    mut from_mesh_port: mpsc::Receiver<TcpStream>,
-    fallback: Option<TcpListener>,
-) {
-    let strangers = Arc::new(Semaphore::new(STRANGER_TUNNELS_MAX));
-    loop {
-        let accepted = tokio::select! {
-            Some(stream) = from_mesh_port.recv() => Ok(stream),
-            Some(accepted) = async { Some(fallback.as_ref()?.accept().await) } => accepted.map(|(stream, _)| stream),
-            else => return,
-        };
-        match (accepted, Arc::clone(&strangers).try_acquire_owned()) {
-            (Ok(stream), Ok(permit)) => {
-                let task = Arc::clone(&shared);
-                shared.spawn(async move { tunnel::accept(&task.socket, &task.tls, stream, permit).await });
-            }
-            (Ok(_), Err(_)) => count(&shared.counts.handshakes_refused),
-            // Most likely the process is out of file descriptors.
-            (Err(_), _) => tokio::time::sleep(Duration::from_millis(100)).await,
-        }
-    }
-}
 
 pub(crate) async fn accept_connections(shared: Arc<Shared>) {
     let handshakes = Arc::new(Semaphore::new(HANDSHAKES_MAX));
@@ -172,7 +144,7 @@ pub(crate) async fn linked(
 
 /// Gives the path machine the link, or only its keys if another connection is the link.
 fn start_paths(shared: &Shared, link: &Link, boot: u64, installed: &Installed) {
-    let (peer, home) = (link.peer, canonical(link.connection.remote_address()));
+    let (peer, home) = (link.peer, link.home);
     let session = link.features.and_then(|features| {
         let mut secret = [0; 32];
         link.connection.export_keying_material(&mut secret, SESSION_LABEL, b"").ok()?;
@@ -219,18 +191,25 @@ async fn receive_datagrams(shared: Arc<Shared>, link: Arc<Link>) {
         }
     };
     debug!(peer = %peer.short(), %error, "a connection ended");
-    if was_superseded(&error) {
+    if was_closed_with(&error, close::SUPERSEDED) {
         // The connection that superseded this one is on its way: no need to tell of a gap.
         tokio::time::sleep(SUPERSEDED_GRACE).await;
+    } else if error == ConnectionError::LocallyClosed && link.features.is_some() {
+        tokio::time::sleep(CLOSE_GRACE).await;
     }
     let _order = shared.links.changes.lock().await;
     if shared.links.remove(&link) {
-        shared.socket.with_paths(|paths, now| paths.handle_link_down(now, peer));
+        let is_final = error == ConnectionError::LocallyClosed || was_closed_with(&error, close::EVICTED);
+        let local = shared.addresses.local();
+        shared.socket.with_paths(|paths, now| match is_final {
+            true => paths.handle_link_down(now, peer),
+            false => paths.handle_link_lost(now, peer, &local),
+        });
         shared.discovery.withdraw(peer).await;
         let _ = shared.events.send(NetEvent::LinkDown { peer }).await;
     }
 }
 
-fn was_superseded(error: &ConnectionError) -> bool {
-    matches!(error, ConnectionError::ApplicationClosed(c) if c.error_code == close::SUPERSEDED.into())
+fn was_closed_with(error: &ConnectionError, code: u32) -> bool {
+    matches!(error, ConnectionError::ApplicationClosed(c) if c.error_code == code.into())
 }

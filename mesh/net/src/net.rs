@@ -7,7 +7,7 @@ use crate::dial::{self, Via};
 use crate::discovery::{self, Discovery};
 use crate::emulated::EmulatedLinks;
 use crate::hello::{Features, Me, close};
-use crate::limit::{EVENTS_MAX, HANDSHAKES_MAX, LINKS_MAX, SHUTDOWN_GRACE};
+use crate::limit::{CLOSE_GRACE, EVENTS_MAX, HANDSHAKES_MAX, LINKS_MAX, SHUTDOWN_GRACE};
 use crate::link::{self, Link, Links};
 use crate::reach::TcpOnly;
 use crate::socket::{Socket, bind_udp};
@@ -147,11 +147,12 @@ impl Net {
         addresses::refresh(&shared);
         tokio::spawn(linking::accept_connections(Arc::clone(&shared)));
         shared.spawn(path_task::run(Arc::clone(&shared)));
+        shared.spawn(path_task::watch_migrations(Arc::clone(&shared)));
         if address.ip().is_unspecified() {
             shared.spawn(addresses::watch_interfaces(Arc::clone(&shared)));
         }
         if is_real && !shared.options.is_scheduled {
-            shared.spawn(linking::accept_tunnels(Arc::clone(&shared), from_mesh_port, fallback));
+            shared.spawn(tunnel::accept_all(Arc::clone(&shared), from_mesh_port, fallback));
         }
         Ok((Net { shared }, receiver))
     }
@@ -224,7 +225,7 @@ impl Net {
     }
 
     /// Sets a member's published addresses, which are probed and redialled when its link is silent.
-    /// Not for peers on scheduled links.
+    /// An empty list forgets the member, as is right for one on scheduled links.
     #[doc(hidden)]
     pub fn set_peer_addresses(&self, peer: NodeId, addresses: &[SocketAddr]) {
         let addresses = &addresses[..addresses.len().min(ADDRESSES_MAX)];
@@ -233,7 +234,10 @@ impl Net {
             if known.len() >= 2 * LINKS_MAX {
                 known.retain(|peer, _| self.is_up(*peer));
             }
-            known.insert(peer, addresses.to_vec());
+            match addresses {
+                [] => known.remove(&peer),
+                _ => known.insert(peer, addresses.to_vec()),
+            };
         }
         self.emulated().iter().for_each(|links| links.know(peer, None, addresses));
         self.shared.socket.with_paths(|paths, now| paths.set_peer_addresses(now, peer, addresses));
@@ -371,6 +375,14 @@ impl Net {
     /// Says good-bye to all peers and stops. The blob store is closed when this returns.
     pub async fn shutdown(self) {
         self.shared.stop.cancel();
+        // Relayed links first, while their relays are still linked.
+        let paths = self.paths().peers.into_iter();
+        let relayed = paths.filter(|path| matches!(path.path, PathKind::Relayed { .. }));
+        let relayed: Vec<_> = relayed.filter_map(|path| self.shared.links.get(&path.peer)).collect();
+        if !relayed.is_empty() {
+            relayed.iter().for_each(|link| link.connection.close(close::SHUTDOWN.into(), b"this node stops"));
+            tokio::time::sleep(2 * CLOSE_GRACE).await;
+        }
         self.shared.endpoint.close(close::SHUTDOWN.into(), b"this node stops");
         // What is lost if a peer does not acknowledge is only the good-bye.
         let _ = timeout(SHUTDOWN_GRACE, self.shared.endpoint.wait_idle()).await;

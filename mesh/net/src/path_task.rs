@@ -4,13 +4,17 @@ use crate::dial::{self, Via};
 use crate::hello::close;
 use crate::limit::TUNNEL_DIALS_MAX;
 use crate::net::Shared;
+use crate::socket::canonical;
 use crate::{PeerAddress, addresses, congestion};
 use bytes::Bytes;
 use orbweave_model::NodeId;
 use orbweave_paths::{Output, PathKind};
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::Semaphore;
 use tracing::info;
+
+const MIGRATION_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) async fn run(shared: Arc<Shared>) {
     let tunnel_dials = Arc::new(Semaphore::new(TUNNEL_DIALS_MAX));
@@ -34,6 +38,19 @@ pub(crate) async fn run(shared: Arc<Shared>) {
         }
         if is_observed {
             addresses::refresh(&shared);
+        }
+    }
+}
+
+/// Tells the path machine of peers that quinn followed to a new address. quinn has no event for that.
+pub(crate) async fn watch_migrations(shared: Arc<Shared>) {
+    loop {
+        tokio::time::sleep(MIGRATION_CHECK_INTERVAL).await;
+        for link in shared.links.all().iter().filter(|link| link.features.is_some() && !link.dialled_here()) {
+            let address = canonical(link.connection.remote_address());
+            if address != link.home {
+                shared.socket.with_paths(|paths, now| paths.handle_migration(now, link.peer, address));
+            }
         }
     }
 }

@@ -1,6 +1,7 @@
 //! NAT traversal as Orbweave's own crates see it. Not a stable API.
 
 pub use crate::join::join_with_ticket as join;
+pub use crate::tunnel::proxy;
 pub use orbweave_paths::{Nat, PathKind, PeerPath, Reason};
 
 use crate::{EmulatedLinks, NetError, PeerAddress};

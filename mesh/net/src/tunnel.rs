@@ -2,9 +2,12 @@
 //!
 //! A tunnel has a stand-in address and carries whatever a UDP socket would: QUIC packets and frames.
 
+mod accept;
 mod tcp;
 
+pub(crate) use accept::accept_all;
 pub(crate) use tcp::listen;
+pub use tcp::proxy;
 
 use crate::limit::{
     HELLO_DEADLINE, TUNNEL_DATAGRAM_BYTES_MAX, TUNNEL_IDLE_TIMEOUT, TUNNEL_QUEUE_PACKETS,
@@ -13,20 +16,20 @@ use crate::limit::{
 use crate::socket::Socket;
 use crate::tls::{self, Tls};
 use crate::traversal::Failure;
+use accept::Permit;
 use bytes::Bytes;
 use futures::{SinkExt, StreamExt};
 use orbweave_model::NodeId;
 use orbweave_paths::tunnel_address;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
-use tokio::sync::{OwnedSemaphorePermit, mpsc};
+use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
-use tokio_websockets::{ClientBuilder, Limits, Message, ServerBuilder, WebSocketStream};
+use tokio_websockets::{ClientBuilder, Limits, Message, WebSocketStream};
 use tracing::debug;
 
 const PATH: &str = "/orbweave/1";
@@ -115,23 +118,6 @@ pub(crate) async fn open(
     Ok(Opened { address: start(socket, peer, websocket, None), socket: Some(Arc::clone(socket)) })
 }
 
-/// Serves an incoming connection. `permit` is held until its peer is linked.
-pub(crate) async fn accept(socket: &Arc<Socket>, tls: &Tls, stream: TcpStream, permit: OwnedSemaphorePermit) {
-    let handshake = async {
-        stream.set_nodelay(true)?;
-        let stream = tls.accept(stream).await?;
-        let peer = tls::peer_of_stream(stream.get_ref().1).ok_or(std::io::ErrorKind::InvalidData)?;
-        let server = ServerBuilder::new().limits(limits());
-        let (_, websocket) = server.accept(stream).await.map_err(std::io::Error::other)?;
-        Ok::<_, std::io::Error>((peer, websocket))
-    };
-    match timeout(HELLO_DEADLINE, handshake).await {
-        Ok(Ok((peer, websocket))) => drop(start(socket, peer, websocket, Some(permit))),
-        Ok(Err(error)) => debug!(%error, "a tunnel handshake failed"),
-        Err(_) => debug!("a tunnel handshake timed out"),
-    }
-}
-
 fn limits() -> Limits {
     Limits::default().max_payload_len(Some(TUNNEL_DATAGRAM_BYTES_MAX))
 }
@@ -140,7 +126,7 @@ fn start<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
     socket: &Arc<Socket>,
     peer: NodeId,
     websocket: WebSocketStream<S>,
-    permit: Option<OwnedSemaphorePermit>,
+    permit: Option<Permit>,
 ) -> SocketAddr {
     let (queue, outgoing) = mpsc::channel(TUNNEL_QUEUE_PACKETS);
     let (address, socket) = (socket.tunnels.insert(peer, queue), Arc::clone(socket));
@@ -158,13 +144,14 @@ async fn carry<S: AsyncRead + AsyncWrite + Unpin>(
     (peer, address): (NodeId, SocketAddr),
     websocket: WebSocketStream<S>,
     mut outgoing: mpsc::Receiver<Bytes>,
-    mut permit: Option<OwnedSemaphorePermit>,
+    mut permit: Option<Permit>,
 ) -> Result<(), tokio_websockets::Error> {
     let (mut sink, mut stream) = websocket.split();
-    let received = AtomicU64::new(0);
+    let is_used = AtomicBool::new(false);
     let write = async {
         let mut batch = Vec::new();
         while outgoing.recv_many(&mut batch, BATCH).await > 0 {
+            is_used.store(true, Ordering::Relaxed);
             for datagram in batch.drain(..) {
                 sink.feed(Message::binary(datagram)).await?;
             }
@@ -175,7 +162,7 @@ async fn carry<S: AsyncRead + AsyncWrite + Unpin>(
     let read = async {
         // Anything else ends the tunnel: responses to pings would queue up without a limit.
         while let Some(message) = stream.next().await.transpose()?.filter(Message::is_binary) {
-            received.fetch_add(1, Ordering::Relaxed);
+            is_used.store(true, Ordering::Relaxed);
             socket.receive_tunnelled(address, &message.into_payload().into());
             tokio::task::coop::consume_budget().await;
         }
@@ -186,7 +173,7 @@ async fn carry<S: AsyncRead + AsyncWrite + Unpin>(
         while used.min(linked).elapsed() < TUNNEL_IDLE_TIMEOUT && socket.tunnels.open().contains_key(&address)
         {
             tokio::time::sleep(CHECK_INTERVAL).await;
-            if received.swap(0, Ordering::Relaxed) > 0 {
+            if is_used.swap(false, Ordering::Relaxed) {
                 used = Instant::now();
             }
             if socket.with_paths(|paths, now| paths.path_of(now, peer).is_some()) {

@@ -15,7 +15,7 @@
 //! | receives a datagram | [`Paths::handle_frame`] if [`is_frame`], otherwise [`Paths::handle_plain`] |
 //! | dials, and gets no quick response | [`Paths::seek`]; after [`Output::Dial`] it dials [`peer_address`] |
 //! | completes a handshake | [`Paths::handle_handshake`] |
-//! | admits or loses a link | [`Paths::handle_link_up`], [`Paths::handle_link_down`] |
+//! | admits or loses a link | [`Paths::handle_link_up`], [`Paths::handle_link_lost`], or [`Paths::handle_link_down`] for good |
 //!
 //! ```
 //! use orbweave_model::{Mono, NodeId};
@@ -41,6 +41,7 @@ mod observed;
 mod paths;
 mod peer;
 mod probing;
+mod rejoin;
 mod relay;
 mod report;
 mod responses;

@@ -50,6 +50,9 @@ pub struct Pong {
     /// Whether QUIC accepts unframed packets from there.
     #[n(2)]
     pub is_home: bool,
+    /// The number of peers that the responder keeps probing. The prober slows down accordingly.
+    #[n(3)]
+    pub probed_peers: u16,
 }
 
 /// An encoded [`RelayedPong`], signed so that no relay can make a dead node look alive.
@@ -86,6 +89,12 @@ pub struct RelayedPong {
     /// Addresses at which the responder may be reachable.
     #[n(5)]
     pub addresses: Vec<SocketAddr>,
+    /// The short id of the prober, which a relay could otherwise change.
+    #[n(6)]
+    pub prober: u64,
+    /// See [`Pong::probed_peers`].
+    #[n(7)]
+    pub probed_peers: u16,
 }
 
 impl Message {

@@ -126,6 +126,8 @@ pub struct Paths {
     pub(crate) routes: Routes,
     pub(crate) own_addresses: Vec<SocketAddr>,
     pub(crate) search_budget: Bucket,
+    /// Peers without a working UDP path, at the end of the last round.
+    pub(crate) probed_peers: u16,
     pub(crate) totals: Totals,
     pub(crate) timers: BTreeSet<(Mono, ShortId)>,
     pub(crate) outputs: VecDeque<Output>,
@@ -146,6 +148,7 @@ impl Paths {
             routes: Routes::default(),
             own_addresses: Vec::new(),
             search_budget: Bucket::new(SEARCH_PROBES_PER_S, SEARCH_PROBES_PER_S),
+            probed_peers: 0,
             totals: Totals::default(),
             timers: BTreeSet::new(),
             outputs: VecDeque::new(),
@@ -294,6 +297,14 @@ impl Paths {
             }
             self.start_round(now, id, false);
         }
+    }
+
+    /// QUIC followed the peer to a new address by itself, as after a NAT rebinding. Probing it makes
+    /// the peer use frames, which return the connection to its home address.
+    pub fn handle_migration(&mut self, now: Mono, peer: NodeId, address: SocketAddr) {
+        let Some(entry) = self.peers.get_mut(&peer.into()).filter(|_| is_unicast(address)) else { return };
+        entry.learn(address);
+        self.start_round(now, peer.into(), false);
     }
 
     /// A tunnel to the peer is open.

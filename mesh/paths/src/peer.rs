@@ -58,10 +58,14 @@ pub(crate) struct Peer {
     pub redial: Retry,
     /// Until when a peer without a link is probed.
     pub sought_until: Mono,
+    /// Until when it is also dialled: see [`crate::Paths::handle_link_lost`].
+    pub rejoin_until: Mono,
     /// The relay to try first.
     pub hint: Option<ShortId>,
     /// The neighbour through which it last responded on a path that carries no data, and when.
     pub refused: Option<(NodeId, Mono)>,
+    /// The number of peers that it keeps probing, by its last response.
+    pub probed_peers: u16,
     pub round: Option<Round>,
     /// Rounds since the path last changed or failed.
     pub rounds: u32,
@@ -155,8 +159,10 @@ impl Peer {
             tunnel_retry: Retry::default(),
             redial: Retry::default(),
             sought_until: Mono(0),
+            rejoin_until: Mono(0),
             hint: None,
             refused: None,
+            probed_peers: 0,
             round: None,
             rounds: 0,
             last_round: None,

@@ -1,14 +1,15 @@
 //! When to probe, and which paths.
 //!
 //! A round is a few volleys of probes. It starts when packets go unanswered, when the peer asks for
-//! it, and periodically while the link has no direct UDP path. A healthy direct link is never probed.
+//! it, and periodically while the link has no direct UDP path. A healthy direct link needs none.
 
 use crate::address::{ShortId, is_tunnel};
 use crate::frame::Kind;
 use crate::message::{Message, Ping};
 use crate::paths::{Hop, Output, Paths};
-use crate::peer::{Health, Path, Peer, Probe, Retry, Round};
+use crate::peer::{Health, Link, Path, Peer, Probe, Retry, Round};
 use orbweave_model::Mono;
+use orbweave_model::limit::MEMBERS_MAX;
 use rand::RngExt;
 use rand::seq::SliceRandom;
 use std::collections::BTreeSet;
@@ -16,13 +17,15 @@ use std::time::Duration;
 
 /// Relays tried in each volley while no path responds.
 const RELAYS_BY_VOLLEY: [usize; 4] = [3, 3, 6, 12];
+const LIKELY_RELAYS: usize = 2;
 /// The first rounds after a change send every volley. Later ones send one, unless the path in use fails.
 const EAGER_ROUNDS: u32 = 2;
 const VOLLEY_INTERVAL_MIN: Duration = Duration::from_millis(200);
 const VOLLEY_INTERVAL_MAX: Duration = Duration::from_secs(2);
 /// Rounds that a peer can trigger are at least this far apart.
 const ROUND_SPACING: Duration = Duration::from_secs(1);
-/// The pause between later rounds. It grows with the number of peers, which bounds a node's probe traffic.
+/// The pause between later rounds. It grows with the number of peers that either end keeps probing,
+/// which bounds a node's probe traffic.
 const ROUND_PAUSE_MIN: Duration = Duration::from_secs(4);
 const ROUND_PAUSE_PER_PEER: Duration = Duration::from_millis(500);
 /// The pause while a peer is only heard. The node trusts each response for five seconds.
@@ -31,7 +34,7 @@ pub(crate) const HEARD_FOR: Duration = Duration::from_secs(5);
 const PROBE_TTL: Duration = Duration::from_secs(6);
 const PROBES_MAX: usize = 192;
 const REDIAL_FIRST: Duration = Duration::from_secs(2);
-const REDIAL_LONGEST: Duration = Duration::from_secs(60);
+const REDIAL_LONGEST: Duration = Duration::from_secs(30);
 const TUNNEL_FIRST: Duration = Duration::from_secs(1);
 const TUNNEL_LONGEST: Duration = Duration::from_secs(300);
 
@@ -173,8 +176,9 @@ impl Paths {
         }
         if searches {
             let count = RELAYS_BY_VOLLEY[usize::from(volley)];
-            for relay in self.relays_for(id, current, count) {
-                if self.search_budget.take(now, 1, 0) {
+            for (index, relay) in self.relays_for(id, current, count).into_iter().enumerate() {
+                // The likeliest are always probed, so that no peer starves when many search at once.
+                if index < LIKELY_RELAYS || self.search_budget.take(now, 1, 0) {
                     paths.push(Path::Relay(relay));
                 }
             }
@@ -203,7 +207,11 @@ impl Paths {
     }
 
     fn finish_round(&mut self, now: Mono, id: ShortId) {
-        let pause = ROUND_PAUSE_MIN.max(ROUND_PAUSE_PER_PEER * self.peers.len() as u32);
+        let is_settled = |link: &Link| link.health == Health::Working && link.path.is_udp();
+        let probed = self.peers.values().filter(|peer| !peer.link.as_ref().is_some_and(is_settled)).count();
+        self.probed_peers = u16::try_from(probed).unwrap_or(u16::MAX);
+        let theirs = self.peers.get(&id).map_or(0, |peer| peer.probed_peers.min(MEMBERS_MAX as u16));
+        let pause = ROUND_PAUSE_MIN.max(ROUND_PAUSE_PER_PEER * self.probed_peers.max(theirs).into());
         let jitter = pause / 8 * self.rng.random_range(0..=100) / 100;
         let Some(peer) = self.peers.get_mut(&id) else { return };
         let Some(round) = peer.round.take() else { return };
@@ -218,10 +226,10 @@ impl Paths {
         let next = peer.next_round.map_or(now + pause, |soon| soon.min(now + pause));
         peer.next_round = Some(next);
         let Some(link) = &mut peer.link else {
-            if now >= peer.sought_until {
+            if now >= peer.sought_until.max(peer.rejoin_until) {
                 self.remove(id);
             }
-            return;
+            return self.rejoin(now, id);
         };
         link.clear_silence();
         let works = if link.has_session() { round.is_confirmed } else { link.health == Health::Working };
@@ -233,7 +241,7 @@ impl Paths {
                 Self::ask_for_tunnel(now, peer, &mut self.outputs);
             }
         } else if link.health != Health::Lost {
-            link.health = Health::Lost;
+            (link.health, peer.probed_peers) = (Health::Lost, 0);
             peer.redial = Retry::not_before(now + ROUND_SPACING);
             self.reroute_users_of(now, id);
         } else {

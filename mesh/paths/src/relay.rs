@@ -5,7 +5,7 @@ use crate::bucket::Bucket;
 use crate::frame::{HOPS_MAX, Header, Kind};
 use crate::message::Message;
 use crate::paths::{Hop, Paths};
-use crate::peer::{Health, Path};
+use crate::peer::{Health, Link, Path};
 use orbweave_model::Mono;
 use orbweave_model::limit::MEMBERS_MAX;
 use rand::seq::SliceRandom;
@@ -57,6 +57,8 @@ pub enum Received<'a> {
 pub(crate) struct LearnedRoute {
     pub via: ShortId,
     pub is_refused: bool,
+    /// Whether a signed response to a probe came this way.
+    is_proven: bool,
     at: Mono,
     /// The neighbour of the very last frame, refused or not, and its time.
     latest: (ShortId, Mono),
@@ -76,17 +78,18 @@ impl Routes {
         self.0.get(&node).copied().filter(|route| now.since(route.at) < ROUTE_TTL)
     }
 
-    pub fn learn(&mut self, now: Mono, node: ShortId, via: ShortId, is_refused: bool) {
+    /// Any member can claim to forward a node's frames, so a recent route yields only to one as good.
+    pub fn learn(&mut self, now: Mono, node: ShortId, via: ShortId, is_refused: bool, is_proven: bool) {
         if let Some(route) = self.0.get_mut(&node) {
-            if is_refused && !route.is_refused && route.is_recent(now) {
+            if route.is_recent(now) && (!is_refused, is_proven) < (!route.is_refused, route.is_proven) {
                 route.latest = (via, now);
                 return;
             }
         } else if self.0.len() >= ROUTES_MAX {
-            // Routes in use return with the next frame.
-            self.0.clear();
+            // Routes in use return with the next frame. Proven ones are of peers, which are fewer.
+            self.0.retain(|_, route| route.is_proven && route.is_recent(now));
         }
-        self.0.insert(node, LearnedRoute { via, is_refused, at: now, latest: (via, now) });
+        self.0.insert(node, LearnedRoute { via, is_refused, is_proven, at: now, latest: (via, now) });
     }
 }
 
@@ -118,7 +121,7 @@ impl Paths {
             self.handle_new_source(now, sender, from);
         }
         if header.hops > 0 {
-            self.routes.learn(now, header.source, sender, header.is_refused);
+            self.routes.learn(now, header.source, sender, header.is_refused, false);
         }
         if is_control {
             match Message::decode(payload) {
@@ -143,7 +146,9 @@ impl Paths {
     fn deliver<'a>(&mut self, now: Mono, header: &Header, packet: &'a [u8]) -> Received<'a> {
         let home = self.link(header.source).map(|link| link.home);
         let from = if header.kind == Kind::Virtual { Some(header.source.address()) } else { home };
-        if header.hops > 0 && from == home {
+        // A relayed frame says nothing about a direct path, and its source is only a claim.
+        let is_direct = |link: &Link| matches!(link.path, Path::Direct(_)) && link.health == Health::Working;
+        if header.hops > 0 && from == home && !self.link(header.source).is_some_and(is_direct) {
             self.count_received(now, header.source);
         }
         from.map_or(Received::Consumed, |from| Received::Deliver { from, packet })
@@ -171,6 +176,16 @@ impl Paths {
             self.reverse_hop(now, sender, header, is_ping).or_else(|| self.next_hop(now, sender, header));
         if let Some(hop) = &next {
             self.send(hop, payload);
+        }
+        // Otherwise this node would never notice that its own path to the destination is dead.
+        if is_ping && next.is_some_and(|hop| hop.neighbour == header.destination) {
+            self.count_sent(now, header.destination, 1);
+        } else if header.hops == 0 && !is_ping {
+            self.count_received(now, sender);
+        }
+        // If this node's own relayed path is idle, its failure would go unnoticed while the prober depends on it.
+        if is_ping && self.link(header.destination).is_some_and(|link| matches!(link.path, Path::Relay(_))) {
+            self.react(now, header.destination);
         }
         // Gateways of two zones may have no neighbour in common.
         let is_known = self.peers.get(&header.destination).is_some_and(|peer| peer.link.is_some())

@@ -5,6 +5,7 @@ use crate::frame::{Header, Kind};
 use crate::message::{Message, Ping, Pong, RelayedPong, SignedPong};
 use crate::paths::{Output, Paths, SEEK_FOR};
 use crate::peer::{Health, Path, Peer, Probe, Retry};
+use crate::probing::HEARD_FOR;
 use orbweave_model::Mono;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -34,10 +35,10 @@ impl Paths {
     /// A neighbour's frames come from a new address: it moved, or a hole opened.
     pub(crate) fn handle_new_source(&mut self, now: Mono, id: ShortId, from: SocketAddr) {
         let Some(peer) = self.peers.get_mut(&id) else { return };
-        peer.learn(from);
+        let is_news = peer.learn(from) || peer.round.is_some();
         if peer.link.as_ref().is_some_and(|link| link.path != Path::Direct(from)) {
             self.react(now, id);
-            if self.search_budget.take(now, 1, 0) {
+            if is_news && self.search_budget.take(now, 1, 0) {
                 self.send_ping(now, id, Path::Direct(from), false);
             }
         }
@@ -48,7 +49,8 @@ impl Paths {
         peer.learn(from);
         let Some(link) = &peer.link else { return };
         let observed = Some(from).filter(|from| !is_tunnel(*from));
-        let pong = Pong { nonce: ping.nonce, observed, is_home: from == link.home };
+        let pong =
+            Pong { nonce: ping.nonce, observed, is_home: from == link.home, probed_peers: self.probed_peers };
         let is_better =
             link.health != Health::Working || Path::Direct(from).rank(0) < link.path.rank(link.hops);
         if let Some(hop) = self.hop(Kind::Control, id, Path::Direct(from)) {
@@ -72,6 +74,8 @@ impl Paths {
             last_relay: relay.0,
             // They are of no use without a link, and the prober may not have been admitted here.
             addresses: if is_linked { self.punch_addresses() } else { Vec::new() },
+            prober: header.source.0,
+            probed_peers: self.probed_peers,
         };
         if let Some(hop) = self.hop(Kind::Control, header.source, Path::Relay(relay)) {
             let signed_pong = Some(pong.sign(&self.config.key));
@@ -90,6 +94,7 @@ impl Paths {
         let Some(probe @ Probe { path: Path::Direct(address), .. }) = take_probe(peer, pong.nonce) else {
             return;
         };
+        peer.probed_peers = pong.probed_peers;
         let is_plain = pong.is_home && peer.link.as_ref().is_some_and(|link| link.home == address);
         self.path_responded(now, id, probe, 0, is_plain);
         let observed = pong.observed.filter(|address| is_unicast(*address));
@@ -103,7 +108,9 @@ impl Paths {
 
     fn handle_signed_pong(&mut self, now: Mono, id: ShortId, signed: &SignedPong) {
         let Some((peer, pong)) = self.peers.get_mut(&id).zip(signed.unverified()) else { return };
-        if !peer.probes.iter().any(|probe| probe.nonce == pong.nonce) || !signed.is_signed_by(peer.id) {
+        let is_awaited =
+            pong.prober == self.me.0 && peer.probes.iter().any(|probe| probe.nonce == pong.nonce);
+        if !is_awaited || !signed.is_signed_by(peer.id) {
             return;
         }
         let Some(probe @ Probe { path: Path::Relay(relay), .. }) = take_probe(peer, pong.nonce) else {
@@ -111,7 +118,8 @@ impl Paths {
         };
         let addresses = pong.addresses.iter().rev().copied().filter(|address| is_unicast(*address));
         let new: Vec<_> = addresses.filter(|address| peer.learn(*address)).collect();
-        self.routes.learn(now, id, relay, pong.is_refused);
+        peer.probed_peers = pong.probed_peers;
+        self.routes.learn(now, id, relay, pong.is_refused, true);
         if pong.is_refused {
             self.handle_refusal(now, id, relay);
         } else {
@@ -125,9 +133,20 @@ impl Paths {
     /// The peer is alive behind a member that does not relay.
     fn handle_refusal(&mut self, now: Mono, id: ShortId, relay: ShortId) {
         let Some(by) = self.peers.get(&relay).map(|relay| relay.id) else { return };
+        let has_route = self.routes.get(now, id).is_some_and(|route| !route.is_refused);
         let Some(peer) = self.peers.get_mut(&id) else { return };
-        if peer.link.as_ref().is_some_and(|link| link.health == Health::Working) {
+        // Other paths get two volleys to respond before the peer counts as unreachable.
+        let is_early = peer.round.as_ref().is_some_and(|round| round.volleys <= 2);
+        let may_be_reached = match &peer.link {
+            Some(link) => link.health == Health::Working || (link.health == Health::Suspect && is_early),
+            None => has_route || (peer.rounds == 0 && is_early),
+        };
+        if may_be_reached {
             return;
+        }
+        // A peer that was silent may have restarted, and then only a dial reaches it.
+        if peer.refused.is_none_or(|(_, at)| now.since(at) >= HEARD_FOR) {
+            peer.redial = Retry::default();
         }
         (peer.refused, peer.hint, peer.sought_until) = (Some((by, now)), Some(relay), now + SEEK_FOR);
         if let Some(round) = &mut peer.round {

@@ -9,6 +9,7 @@ use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::client::legacy::connect::proxy::Tunnel;
 use hyper_util::client::proxy::matcher::{Intercept, Matcher};
 use socket2::{Domain, Protocol, Type};
+use std::error::Error;
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::sync::LazyLock;
@@ -37,22 +38,21 @@ pub(crate) fn listen(address: SocketAddr) -> io::Result<TcpListener> {
 /// also tried directly.
 pub(super) async fn connect(address: SocketAddr) -> Result<TcpStream, Failure> {
     let direct = async { TcpStream::connect(address).await.map_err(failure) };
-    let connecting = async {
-        match proxy_for(address) {
-            None => direct.await,
-            Some((proxy, target)) if crate::addresses::is_private(address.ip()) => {
-                Ok(select_ok([direct.boxed(), connect_through(proxy, target).boxed()]).await?.0)
-            }
-            Some((proxy, target)) => connect_through(proxy, target).await,
+    let direct = async { timeout(DIAL_DEADLINE, direct).await.unwrap_or(Err(Failure::Timeout)) };
+    let stream = match proxy_for(address) {
+        None => direct.await?,
+        Some((proxy, target)) if crate::addresses::is_private(address.ip()) => {
+            select_ok([direct.boxed(), connect_through(proxy, target).boxed()]).await?.0
         }
+        Some((proxy, target)) => connect_through(proxy, target).await?,
     };
-    let timed_out = |_| match proxy_for(address) {
-        Some(_) => Failure::Proxy("it did not connect in time".to_owned()),
-        None => Failure::Timeout,
-    };
-    let stream = timeout(DIAL_DEADLINE, connecting).await.map_err(timed_out)??;
     stream.set_nodelay(true).map_err(failure)?;
     Ok(stream)
+}
+
+/// The proxy for connections to the internet, without its credentials.
+pub fn proxy() -> Option<String> {
+    proxy_for(([192, 0, 2, 1], 443).into()).map(|(proxy, _)| proxy.uri().to_string())
 }
 
 fn proxy_for(address: SocketAddr) -> Option<(Intercept, Uri)> {
@@ -68,14 +68,18 @@ async fn connect_through(proxy: Intercept, target: Uri) -> Result<TcpStream, Fai
     if let Some(credentials) = proxy.basic_auth() {
         tunnel = tunnel.with_auth(credentials.clone());
     }
-    match tunnel.call(target).await {
-        Ok(stream) => Ok(stream.into_inner()),
-        Err(error) => {
-            let causes =
-                std::iter::successors(Some(&error as &dyn std::error::Error), |error| error.source());
-            let cause = causes.last().map(ToString::to_string).unwrap_or_default();
-            Err(Failure::Proxy(format!("{}: {cause}", proxy.uri())))
+    let failed = |cause: &str| Failure::Proxy(format!("{} {cause}", proxy.uri()));
+    match timeout(DIAL_DEADLINE, tunnel.call(target)).await {
+        Ok(Ok(stream)) => Ok(stream.into_inner()),
+        // hyper-util does not export its error type. Only failures of the connection have a source.
+        Ok(Err(error)) => {
+            Err(match std::iter::successors(error.source(), |cause| Error::source(*cause)).last() {
+                Some(cause) => failed(&format!("cannot be reached: {cause}")),
+                None if error.to_string().contains("authorization") => failed("requires credentials"),
+                None => failed("rejected the credentials or the destination"),
+            })
         }
+        Err(_) => Err(failed("did not connect in time")),
     }
 }
 

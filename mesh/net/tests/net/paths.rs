@@ -6,7 +6,7 @@ use orbweave_model::{Hash, NodeId, Wall};
 use orbweave_net::traversal::{self, Failure, JoinError, Joined, PathKind};
 use orbweave_net::{EmulatedLinks, NetEvent, PeerAddress, StreamKind};
 use std::net::SocketAddr;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpStream, UdpSocket};
 
 /// All links work, except between these pairs of nodes.
 fn plan(cuts: &[(u8, u8)]) -> Plan {
@@ -64,6 +64,7 @@ async fn one_stream_lasts_through_two_relays_and_a_direct_path() {
     link(&mut a, &mut b).await;
     link(&mut d, &mut b).await;
     link(&mut d, &mut c).await;
+    link(&mut b, &mut c).await;
     link(&mut a, &mut d).await;
     link(&mut a, &mut c).await;
     let (mut send, _recv) = a.net.open(d.id, StreamKind::Sync).await.expect("a stream");
@@ -116,6 +117,37 @@ async fn a_link_starts_over_tcp_where_udp_is_lost_and_moves_to_udp() {
     until("b uses UDP", || path(&b, a.id) == Some(PathKind::Direct(a.address))).await;
     assert!(a.net.send_datagram(b.id, "over UDP".into()));
     b.wait("datagram", |e| matches!(e, NetEvent::Datagram { .. }).then_some(())).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_acceptor_follows_a_peer_whose_nat_rebinds() {
+    let (mut a, mut b) = (start(1).await, start(2).await);
+    let bind = async || UdpSocket::bind("127.0.0.1:0").await.expect("a port");
+    let (inside, old, new) = (bind().await, bind().await, bind().await);
+    let (gateway, rebound) =
+        (inside.local_addr().expect("an address"), new.local_addr().expect("an address"));
+    let (rebind, mut rebinds) = tokio::sync::mpsc::channel(1);
+    let (client, server) = (a.address, b.address);
+    tokio::spawn(async move {
+        let (mut outside, mut up, mut down) = (old, [0; 2_048], [0; 2_048]);
+        loop {
+            tokio::select! {
+                Ok(n) = inside.recv(&mut up) => drop(outside.send_to(&up[..n], server).await),
+                Ok(n) = outside.recv(&mut down) => drop(inside.send_to(&down[..n], client).await),
+                Some(socket) = rebinds.recv() => outside = socket,
+            }
+        }
+    });
+    a.net.dial(PeerAddress { node: b.id, addresses: vec![gateway] });
+    a.wait_up(b.id).await;
+    b.wait_up(a.id).await;
+    rebind.send(new).await.expect("the NAT runs");
+    // One-way traffic that QUIC's own migration keeps acknowledged.
+    let moved =
+        || a.net.send_datagram(b.id, "hello".into()) && path(&b, a.id) == Some(PathKind::Direct(rebound));
+    until("b uses the new port", moved).await;
+    assert!(b.net.send_datagram(a.id, "back".into()));
+    a.wait("datagram", |e| matches!(e, NetEvent::Datagram { .. }).then_some(())).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -62,10 +62,18 @@ fn frame_for_node_2(sender: &mut Paths, packet: &[u8]) -> Vec<u8> {
 }
 
 fn messages() -> [Message; 3] {
-    let pong = Pong { nonce: 7, observed: Some(address(1)), is_home: true };
+    let pong = Pong { nonce: 7, observed: Some(address(1)), is_home: true, probed_peers: 3 };
     let addresses = vec![address(2), "[2001:db8::1]:443".parse().unwrap()];
-    let relayed =
-        RelayedPong { nonce: 7, boot: Some(9), hops: 2, is_refused: false, last_relay: 5, addresses };
+    let relayed = RelayedPong {
+        nonce: 7,
+        boot: Some(9),
+        hops: 2,
+        is_refused: false,
+        last_relay: 5,
+        prober: 6,
+        probed_peers: 3,
+        addresses,
+    };
     [
         Message { ping: Some(Ping { nonce: 7, wants_probes: true }), ..Message::default() },
         Message { pong: Some(pong), ..Message::default() },

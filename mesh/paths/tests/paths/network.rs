@@ -1,6 +1,8 @@
 //! Machines on a network with NATs, and a stand-in for QUIC that sends heartbeats and acknowledges them.
 
 use orbweave_model::{Mono, NodeId};
+use orbweave_paths::frame::Header;
+use orbweave_paths::message::Message;
 use orbweave_paths::{
     Config, LinkInfo, Output, PathKind, Paths, Received, Route, SessionInfo, is_frame, peer_address,
     tunnel_address,
@@ -52,6 +54,8 @@ pub struct Network {
     pub cut: BTreeSet<(usize, usize)>,
     pub loss_percent: u32,
     pub frames_sent: usize,
+    /// Probes that reached their destination through a relay.
+    pub pings_received: usize,
     tunnels: Vec<[usize; 2]>,
     /// Receiver, source address, bytes. They arrive in the next step.
     in_flight: Vec<(usize, SocketAddr, Vec<u8>)>,
@@ -88,6 +92,7 @@ impl Network {
             cut: BTreeSet::new(),
             loss_percent: 0,
             frames_sent: 0,
+            pings_received: 0,
             tunnels: Vec::new(),
             in_flight: Vec::new(),
             rng: ChaCha8Rng::seed_from_u64(seed),
@@ -198,6 +203,12 @@ impl Network {
     }
 
     fn receive(&mut self, me: usize, source: SocketAddr, bytes: &[u8]) {
+        if let Some((header, payload)) = Header::parse(bytes)
+            && header.hops > 0
+            && header.destination == self.nodes[me].id.into()
+        {
+            self.pings_received += usize::from(Message::decode(payload).is_some_and(|m| m.ping.is_some()));
+        }
         let paths = &mut self.nodes[me].paths;
         let (from, packet) = if is_frame(bytes) {
             match paths.handle_frame(self.now, source, bytes) {

@@ -114,12 +114,39 @@ fn a_member_that_opted_out_carries_no_data_but_shows_who_is_alive() {
 }
 
 #[test]
+fn a_member_that_opted_out_makes_nobody_unreachable_while_another_relays() {
+    let mut net = Network::new(1, &[Public, Public, Symmetric, Symmetric]);
+    net.opt_out(0);
+    net.dial_all();
+    assert!(net.talk_within(3, &net.live_pairs()));
+    net.cut(2, 0);
+    assert!(net.talk_within(3, &net.live_pairs()));
+    assert!(net.nodes.iter().all(|node| node.heard.is_empty()));
+}
+
+#[test]
+fn a_node_with_many_relayed_peers_moves_them_all_and_probes_them_rarely() {
+    let mut net = Network::new(1, &[[Public; 2].as_slice(), &[Symmetric; 150]].concat());
+    (2..152).for_each(|node| net.dial(node, 0));
+    (3..152).for_each(|node| net.dial(2, node));
+    let pairs: Vec<_> = (3..152).map(|node| (2, node)).collect();
+    assert!(net.talk_within(3, &pairs));
+    (2..152).for_each(|node| net.dial(node, 1));
+    net.run(Duration::from_secs(10));
+    net.pings_received = 0;
+    net.run(Duration::from_secs(20));
+    assert!(net.pings_received < 300, "{} in 20 s", net.pings_received);
+    net.nodes[0].is_up = false;
+    assert!(net.talk_within(3, &pairs));
+}
+
+#[test]
 fn a_silent_or_restarted_peer_is_redialled_with_backoff() {
     let mut net = linked(&[Public, Public]);
     net.nodes[1].is_up = false;
     assert!(net.within(4, |net| !net.nodes[0].dials.is_empty()));
     net.run(Duration::from_secs(300));
-    assert!((5..12).contains(&net.nodes[0].dials.len()), "{}", net.nodes[0].dials.len());
+    assert!((8..16).contains(&net.nodes[0].dials.len()), "{}", net.nodes[0].dials.len());
 
     let mut net = linked(&[Public, Symmetric, Symmetric]);
     net.run(Duration::from_secs(10));
@@ -128,6 +155,22 @@ fn a_silent_or_restarted_peer_is_redialled_with_backoff() {
     net.nodes[1].dials.clear();
     net.dial(2, 0);
     assert!(net.within(2, |net| !net.nodes[1].dials.is_empty()));
+}
+
+#[test]
+fn only_a_node_behind_nat_keeps_dialling_a_neighbour_that_left() {
+    let private = ["192.168.1.2:8081".parse().unwrap()];
+    for (kind, dials) in [(Public, 0..1), (Home, 50..70), (TcpOnly, 50..70)] {
+        let mut net = linked(&[Public, kind]);
+        let (hub, own) = (net.nodes[0].id, [net.nodes[1].address]);
+        net.nodes[0].is_up = false;
+        net.nodes[1].homes.clear();
+        net.nodes[1].paths.handle_link_lost(net.now, hub, if kind == Public { &own } else { &private });
+        assert_eq!(net.within(3, |net| net.nodes[1].dials == [hub]), kind != Public);
+        net.run(Duration::from_secs(1_200));
+        assert!(dials.contains(&net.nodes[1].dials.len()), "{kind:?}: {}", net.nodes[1].dials.len());
+        assert_eq!(net.nodes[1].paths.next_timeout(), None, "it gives up in the end");
+    }
 }
 
 #[test]
