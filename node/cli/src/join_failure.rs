@@ -34,7 +34,7 @@ pub fn explain(ticket: &Ticket, error: &JoinError) -> Failure {
 
 /// The most specific cause that fits, and its fix.
 fn diagnose(ticket: &Ticket, attempts: &[Attempt]) -> (String, String) {
-    use traversal::Failure::{NoRoute, OtherNode, Proxy, Refused};
+    use traversal::Failure::{NoRoute, OtherNode, Refused};
     let peer = format!("--peer {}@HOST:PORT", ticket.issuer);
     let public_address = format!(
         "if that node has a public address or a forwarded port, add {peer} here, or restart it with \
@@ -73,13 +73,8 @@ fn diagnose(ticket: &Ticket, attempts: &[Attempt]) -> (String, String) {
             "only private addresses are known, and this machine is on another network or the node is down";
         return (cause.to_owned(), public_address);
     }
-    if any(|failure| matches!(failure, Proxy(_))) {
-        let fix = "check HTTPS_PROXY and NO_PROXY; most proxies allow only port 443, so restart that node with \
-                   --fallback-port 443 and make a new ticket";
-        return (
-            "UDP gets no response, and the HTTP proxy did not open a connection".to_owned(),
-            fix.to_owned(),
-        );
+    if let Some((cause, fix)) = diagnose_proxy(&relevant, &peer) {
+        return (format!("UDP gets no response, and the HTTP proxy {cause}"), fix);
     }
     if relevant.iter().all(|a| matches!(a.tcp, NoRoute)) {
         let family = match relevant.iter().filter(|a| a.address.is_ipv4()).count() {
@@ -100,7 +95,10 @@ fn diagnose(ticket: &Ticket, attempts: &[Attempt]) -> (String, String) {
             format!("{is_running}; if its address or port is another one, add {peer}"),
         );
     }
-    let mut fix = format!("{is_running}, and that its firewall allows UDP and TCP to the mesh port");
+    let mut fix = format!(
+        "{is_running}, that its firewall allows UDP and TCP to the mesh port, and that the address it \
+         advertises is right (if not, add {peer})"
+    );
     if relevant.iter().all(|a| a.address.port() != HTTPS_PORT) {
         fix.push_str(
             "; if this network allows only HTTPS, restart that node with --fallback-port 443 and make a new ticket",
@@ -108,7 +106,48 @@ fn diagnose(ticket: &Ticket, attempts: &[Attempt]) -> (String, String) {
     } else {
         fix.push_str("; if this network requires a proxy, set HTTPS_PROXY");
     }
-    ("a firewall drops both UDP and TCP, or the node's machine is down".to_owned(), fix)
+    ("a firewall drops both UDP and TCP, the address is wrong, or the node's machine is down".to_owned(), fix)
+}
+
+/// What the proxy did and the fix, if an attempt failed there.
+fn diagnose_proxy(attempts: &[&Attempt], peer: &str) -> Option<(&'static str, String)> {
+    let errors = attempts.iter().filter_map(|attempt| match &attempt.tcp {
+        traversal::Failure::Proxy(text) => Some((attempt.address.port(), text.as_str())),
+        _ => None,
+    });
+    let mut errors: Vec<(u16, &str)> = errors.collect();
+    // A proxy that allows only port 443 rejects the other ports, which explains nothing.
+    let has_https_port = errors.iter().any(|(port, _)| *port == HTTPS_PORT);
+    errors.retain(|(port, _)| !has_https_port || *port == HTTPS_PORT);
+    errors.first()?;
+    let any = |part: &str| errors.iter().any(|(_, text)| text.contains(part));
+    let port_fix = if has_https_port {
+        ""
+    } else {
+        "; most proxies allow only port 443, so restart that node with --fallback-port 443 and make a new ticket"
+    };
+    Some(if any("not supported") {
+        ("has an unsupported scheme", "set HTTPS_PROXY=http://HOST:PORT".to_owned())
+    } else if any("cannot be reached") {
+        ("cannot be reached", "check the host and port in HTTPS_PROXY, and that the proxy runs".to_owned())
+    } else if any("requires credentials") {
+        ("requires credentials", "set HTTPS_PROXY=http://USER:PASSWORD@HOST:PORT".to_owned())
+    } else if any("rejected the credentials or the destination") {
+        (
+            "rejected the credentials or the destination",
+            format!(
+                "check the user and password in HTTPS_PROXY, and that the proxy allows this address{port_fix}"
+            ),
+        )
+    } else {
+        (
+            "did not open a connection",
+            format!(
+                "check HTTPS_PROXY and NO_PROXY, that the node runs, and that the address it advertises is \
+                 right (if not, add {peer}){port_fix}"
+            ),
+        )
+    })
 }
 
 #[cfg(test)]
@@ -141,6 +180,27 @@ mod tests {
     }
 
     #[test]
+    fn each_proxy_failure_has_its_own_fix() {
+        const REJECTED: &str = "rejected the credentials or the destination";
+        let fix = |attempts: &[(&str, &str)]| {
+            let text = explained(attempts.iter().map(|(at, error)| (*at, Proxy((*error).into()))).collect());
+            text.split_once("likely cause").unwrap().1.to_owned()
+        };
+        for (error, advice, is_port_suspected) in [
+            ("not supported", "HTTPS_PROXY=http://HOST:PORT", false),
+            ("cannot be reached", "that the proxy runs", false),
+            ("requires credentials", "USER:PASSWORD@", false),
+            (REJECTED, "user and password", true),
+            ("did not connect in time", "--peer 0202", true),
+        ] {
+            let text = fix(&[("192.0.2.1:8081", error), ("10.0.0.1:443", "not supported")]);
+            assert!(text.contains(advice) && text.contains("--fallback-port") == is_port_suspected, "{text}");
+            let text = fix(&[("192.0.2.1:8081", REJECTED), ("192.0.2.1:443", error)]);
+            assert!(text.contains(advice) && !text.contains("--fallback-port"), "{text}");
+        }
+    }
+
+    #[test]
     fn the_likely_cause_follows_from_the_outcomes() {
         let loopback = || ("127.0.0.1:8081", Refused);
         let public = |tcp| vec![("192.0.2.1:8081", tcp), ("10.0.0.1:8081", Timeout), loopback()];
@@ -151,6 +211,7 @@ mod tests {
             (vec![loopback()], "only loopback addresses", "--forget listen"),
             (public(Timeout), "a firewall drops", "--fallback-port 443"),
             (vec![("192.0.2.1:443", Timeout)], "a firewall drops", "set HTTPS_PROXY"),
+            (public(Timeout), "the address is wrong", "--peer 0202"),
             (public(Refused), "the node is down, or", "orbweave status"),
             (public(Proxy("403".into())), "the HTTP proxy", "NO_PROXY"),
             (public(OtherNode("no route".into())), "another node responded", "new ticket"),

@@ -175,6 +175,7 @@ pub async fn nodes(client: &Client, args: ListArgs) -> Result<(), Failure> {
     let rows = nodes.iter().map(|n| {
         let rtt =
             if n.this { "self".to_owned() } else { n.rtt_us.map_or("-".to_owned(), output::round_trip) };
+        let address = with_path(n).path.and_then(|path| path.address).or(n.addresses.first().copied());
         vec![
             cell(&*n.name, None),
             cell(n.id.short(), None),
@@ -188,7 +189,7 @@ pub async fn nodes(client: &Client, args: ListArgs) -> Result<(), Failure> {
             ),
             cell(format!("{}/{}", n.free.instances, n.capacity.instances), None),
             cell(n.labels.to_string(), None),
-            cell(n.addresses.first().map_or("-".to_owned(), ToString::to_string), None),
+            cell(address.map_or("-".to_owned(), |address| address.to_string()), None),
         ]
     });
     let header = [

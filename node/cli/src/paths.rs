@@ -59,6 +59,9 @@ pub fn status_lines(Paths { network, peers, .. }: &Paths) -> String {
     if let Some(port) = network.fallback_port {
         line("TCP fallback", &format!("also on port {port}"));
     }
+    if let Some(proxy) = &network.proxy {
+        line("HTTPS proxy", proxy);
+    }
     let limit = network.relay_bytes_per_second.map(output::bytes);
     line(
         "relay",
@@ -86,6 +89,7 @@ mod tests {
         let id = NodeId([1; 32]);
         let paths = json!({
             "addresses": ["seed.example:8081", "10.0.0.1:8081"], "observed": ["203.0.113.2:4000"], "nat": "symmetric",
+            "proxy": "http://proxy.example:3128",
             "peers": [
                 { "peer": id, "name": "a", "kind": "direct", "address": "192.0.2.1:8081", "reason": "dialled", "why": "x" },
                 { "peer": id, "name": "b", "kind": "relayed", "via": id, "viaName": "a", "reason": "no-direct-path", "why": "y" },
@@ -96,6 +100,7 @@ mod tests {
         let expected = [
             "  addresses     seed.example:8081, 10.0.0.1:8081",
             "  NAT           symmetric: each peer sees another port of 203.0.113.2",
+            "  HTTPS proxy   http://proxy.example:3128",
             "  relay         off",
             "  paths         b: via a (y)",
             "                c: other (z)",

@@ -67,6 +67,7 @@ fn network_flags_are_validated_remembered_and_forgotten() {
     assert_eq!(told(&first, "-d"), first);
     assert_eq!(up("orbweave up --no-relay").node.to_args(), ["--no-relay"]);
     let limited = told(&first, "--relay-limit 1Mi/s");
+    assert_eq!(told(&first, "--relay-limit 1MiB"), limited);
     assert_eq!((limited.relay, limited.relay_limit.map(|limit| limit.0)), (None, Some(1 << 20)));
     let forget = "--forget advertise --forget no-relay --forget relay-limit --forget fallback-port --forget port-mapping";
     assert_eq!([told(&first, forget), told(&limited, forget)], [Settings::default(), Settings::default()]);
@@ -75,6 +76,7 @@ fn network_flags_are_validated_remembered_and_forgotten() {
         ("--relay-limit 0".to_owned(), "use --no-relay"),
         ("--relay-limit fast".to_owned(), "such as 512Ki"),
         ("--no-relay --relay-limit 1Mi".to_owned(), "cannot be used with"),
+        ("--peer 0707070707@seed.example:8081".to_owned(), "prints the full id"),
         ("--fallback-port 0".to_owned(), "is not in 1.."),
         (format!("--peer {}@seed.example", NodeId([7; 32])), "as in seed.example:8081"),
     ] {

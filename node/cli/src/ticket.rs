@@ -2,7 +2,9 @@
 
 use super::args::{TicketCommand, TicketCreateArgs};
 use super::failure::Failure;
+use super::follow::printable;
 use super::output::{self, Format};
+use super::paths;
 use orbweave_host::api::Client;
 use orbweave_host::api::types::{TicketRequest, TicketResponse};
 use orbweave_input::address::is_private;
@@ -19,7 +21,18 @@ pub async fn run(client: &Client, command: TicketCommand) -> Result<(), Failure>
             let nodes = if uses == 1 { "one node".to_owned() } else { format!("{uses} nodes") };
             output::note(&format!("Good for {nodes} within {ttl}; there: orbweave join TICKET -d"));
             let ticket = response.ticket.parse::<Ticket>();
-            if ticket.is_ok_and(|ticket| ticket.addresses.iter().all(|address| is_private(address.ip()))) {
+            // The ticket exists now, so a failure here must not keep it from being printed.
+            let paths = paths::get(client).await.ok().flatten();
+            let unresolved = paths.map(|paths| paths.network.unresolved).unwrap_or_default();
+            if !unresolved.is_empty() {
+                output::note(&format!(
+                    "It lacks {}, from --advertise, which does not resolve: correct the name or its DNS record, \
+                     then make a new ticket",
+                    printable(&unresolved.join(", "))
+                ));
+            } else if ticket
+                .is_ok_and(|ticket| ticket.addresses.iter().all(|address| is_private(address.ip())))
+            {
                 output::note(
                     "It has only private addresses: to join from another network, start this node with --advertise HOST",
                 );

@@ -50,7 +50,10 @@ impl FromStr for RelayLimit {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let Ok(Memory(bytes)) = Memory::any(text.strip_suffix("/s").unwrap_or(text)) else {
+        // `status` prints the limit as `1.0 MiB/s`.
+        let size = text.strip_suffix("/s").unwrap_or(text);
+        let size = size.strip_suffix('B').unwrap_or(size).replacen(' ', "", 1);
+        let Ok(Memory(bytes)) = Memory::any(&size) else {
             return Err("write bytes per second, such as 512Ki or 2Mi".to_owned());
         };
         if bytes < RELAY_LIMIT_MIN.0 {

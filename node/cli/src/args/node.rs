@@ -277,7 +277,8 @@ impl FromStr for PeerArg {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let (node, address) = text.split_once('@').ok_or("write NODEID@HOST:PORT")?;
-        let node = node.parse().map_err(|e| format!("{e}"))?;
+        let node =
+            node.parse().map_err(|e| format!("{e}; `orbweave status` on that node prints the full id"))?;
         let address = address.parse().map_err(|e| format!("{e}"))?;
         Ok(Self { node, address })
     }

@@ -37,6 +37,12 @@ pub struct NetworkView {
     /// The addresses that the router forwards to it; absent without port mapping.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mapped: Option<Vec<SocketAddr>>,
+    /// The HTTP proxy that its TCP fallback uses, without credentials.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub proxy: Option<String>,
+    /// Advertised names that have not resolved to any address, each `NAME:PORT`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unresolved: Vec<String>,
 }
 
 /// The kind of network address translation in front of a node.

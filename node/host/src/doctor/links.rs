@@ -2,6 +2,7 @@
 
 use super::{restart_with, some_of};
 use crate::api::finding::Finding;
+use orbweave_input::address::is_private;
 use orbweave_input::nearest;
 use orbweave_model::NodeId;
 use orbweave_net::Reach;
@@ -36,6 +37,17 @@ const ADDRESSES_SHOWN: usize = 3;
 /// Nodes of which one command names the new address: those that are shown.
 const PEERS_NAMED: usize = 3;
 
+/// The addresses of a peer in the order to show them: public ones first, and loopback only if there is
+/// nothing else, because every node that listens on all interfaces publishes it.
+pub(crate) fn public_first(mut addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
+    addresses.sort_unstable_by_key(|address| (is_private(address.ip()), *address));
+    addresses.dedup();
+    if addresses.iter().any(|address| !address.ip().is_loopback()) {
+        addresses.retain(|address| !address.ip().is_loopback());
+    }
+    addresses
+}
+
 fn places(addresses: &[SocketAddr]) -> String {
     let shown: Vec<String> = addresses.iter().take(ADDRESSES_SHOWN).map(ToString::to_string).collect();
     shown.join(" or ")
@@ -48,14 +60,29 @@ fn whom(sought: &[Sought]) -> String {
 
 /// Members that do not answer where they were. With nobody linked, this node is cut off.
 pub fn unreached(sought: &[Sought], linked: usize) -> Option<Finding> {
+    unreached_through(sought, linked, None)
+}
+
+/// The same for a node that may use an HTTP proxy.
+pub(crate) fn unreached_through(sought: &[Sought], linked: usize, proxy: Option<&str>) -> Option<Finding> {
     let (first, more) = sought.split_first()?;
     let others = more.iter().take(PEERS_NAMED - 1);
     let peers = others.fold(format!("--peer {}@IP:PORT", first.node), |peers, other| {
         format!("{peers} --peer {}@IP:PORT", other.node)
     });
     let whose = if more.is_empty() { "it runs and has" } else { "they run and have" };
+    let network = match proxy {
+        Some(proxy) => {
+            format!("check that the proxy {proxy} (HTTPS_PROXY) works and allows these addresses; ")
+        }
+        None if linked == 0 => {
+            "check this machine's network: behind a proxy, set HTTPS_PROXY at each start; ".to_owned()
+        }
+        None => "a node behind a proxy needs HTTPS_PROXY at each start; ".to_owned(),
+    };
     let fix = format!(
-        "if {whose} another address now: {} (`orbweave status` there lists its addresses)",
+        "{network}if {whose} another address now: {} (`orbweave status` there lists its addresses; \
+         if this site allows only port 443, PORT is that node's --fallback-port)",
         restart_with(&peers)
     );
     let whom = whom(sought);
@@ -104,7 +131,8 @@ pub fn reached(sights: &[Sight]) -> Vec<Finding> {
         let shown = no.first().map_or(first.address, |sight| sight.address);
         let (upper, port) = (transport.to_uppercase(), shown.port());
         if no.is_empty() {
-            return Finding::ok(code, format!("{} reach this node over {upper} at {shown}", names(&yes)));
+            let verb = if yes.len() == 1 { "reaches" } else { "reach" };
+            return Finding::ok(code, format!("{} {verb} this node over {upper} at {shown}", names(&yes)));
         }
         let what = format!(
             "{} cannot begin a connection to this node over {upper} at {shown}: {what_for}",
@@ -197,6 +225,25 @@ mod tests {
     }
 
     #[test]
+    fn the_fix_for_unreached_members_names_the_proxy_or_suggests_one() {
+        let fix =
+            |proxy| unreached_through(&[sought("a", &["192.0.2.1:443"])], 0, proxy).unwrap().fix.unwrap();
+        assert!(fix(Some("http://proxy:3128")).starts_with("check that the proxy http://proxy:3128 "));
+        assert!(fix(None).contains("HTTPS_PROXY at each start") && fix(None).contains("--fallback-port"));
+    }
+
+    #[test]
+    fn public_addresses_are_shown_first_and_loopback_only_alone() {
+        let shown = |addresses: &[&str]| places(&public_first(sought("a", addresses).addresses));
+        assert_eq!(
+            shown(&["10.0.0.1:1", "127.0.0.1:1", "10.0.0.2:1", "10.0.0.1:1", "172.17.0.1:1", "192.0.2.1:1"]),
+            "192.0.2.1:1 or 10.0.0.1:1 or 10.0.0.2:1"
+        );
+        assert_eq!(shown(&["127.0.0.1:1", "192.168.0.1:1"]), "192.168.0.1:1");
+        assert_eq!(shown(&["127.0.0.1:1"]), "127.0.0.1:1");
+    }
+
+    #[test]
     fn a_network_that_lets_no_udp_pass_is_named() {
         assert_eq!(udp_blocked(&[]), None);
         let found = udp_blocked(&[sought("a", &["10.0.0.1:8081"])]).unwrap();
@@ -219,6 +266,7 @@ mod tests {
         assert!(udp.what.starts_with("b cannot begin a connection to this node over UDP at 192.0.2.1:9001"));
         assert!(udp.fix.as_ref().unwrap().ends_with("sudo ufw allow 9001/udp"));
         assert_eq!(tcp.what, "a and b reach this node over TCP at 192.0.2.1:9001");
+        assert!(reached(&[sight("a", true)])[0].what.starts_with("a reaches this node"));
     }
 
     #[test]

@@ -3,10 +3,10 @@
 use super::links::Sight;
 use super::{restart_with, some_of};
 use crate::api::finding::Finding;
-use crate::api::paths::{Nat, NetworkView, PathKind, PeerPathView};
+use crate::api::paths::{Nat, NetworkView, PathKind, PathView, PeerPathView};
 use orbweave_input::address::is_private;
 use orbweave_input::words::bytes;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
 /// Reports a NAT. It is never a problem in itself.
 pub fn nat(network: &NetworkView) -> Option<Finding> {
@@ -57,24 +57,17 @@ pub fn without_nat_failures(
 }
 
 /// Reports the links that are not direct, and live members without a path.
-pub fn indirect(peers: &[PeerPathView], mesh_port: u16) -> Vec<Finding> {
+pub fn indirect(peers: &[PeerPathView]) -> Vec<Finding> {
     let of = |kind: PathKind| peers.iter().filter(move |peer| peer.path.kind == kind);
     let mut found = Vec::new();
     let tcp: Vec<String> = of(PathKind::Tcp).map(|peer| peer.name.clone()).collect();
     if !tcp.is_empty() {
-        let what =
-            format!("UDP is blocked between this node and {}: the TCP fallback is in use", some_of(&tcp));
-        // If UDP works with other peers, the firewall is at the other end.
-        found.push(match of(PathKind::Direct).next() {
-            Some(_) => Finding::ok("udp-blocked", what),
-            None => {
-                let fix = format!(
-                    "the mesh works, but slower on lossy links; if you control the firewalls, allow outgoing UDP, \
-                     and incoming UDP to the mesh port ({mesh_port} here)"
-                );
-                Finding::warning("udp-blocked", what, fix)
-            }
-        });
+        // Not a warning: some sites never allow UDP, and health checks use the exit code of `doctor`.
+        let what = format!(
+            "UDP is blocked between this node and {}: the TCP fallback is in use, which is slower on lossy links",
+            some_of(&tcp)
+        );
+        found.push(Finding::ok("udp-blocked", what));
     }
     let relayed = of(PathKind::Relayed).map(|peer| format!("{} {}", peer.name, peer.path.summary()));
     let relayed: Vec<String> = relayed.collect();
@@ -112,14 +105,47 @@ pub fn relay_drops(dropped_packets: u64, limit_bytes_per_s: u64) -> Finding {
     Finding::warning("relay-limit", what, fix)
 }
 
-/// A name from `--advertise` or `--peer`, which is `flag`, does not resolve.
-pub fn unresolved(flag: &str, name: &str, error: &str) -> Finding {
+/// A name from `--advertise` or `--peer`, which is `flag`, does not resolve. Without an error, its first
+/// lookup is still running.
+pub fn unresolved(flag: &str, name: &str, error: Option<&str>) -> Finding {
+    let error = error.unwrap_or("the name server has not responded yet");
     let what = format!("{name}, from --{flag}, does not resolve: {error}");
     let fix = format!(
         "correct the DNS record, which is retried automatically, or: {}",
         restart_with(&format!("--forget {flag}"))
     );
     Finding::warning("dns", what, fix)
+}
+
+/// A name from `--peer` did not resolve, but the link works. The name is not looked up again meanwhile.
+pub fn unresolved_but_linked(name: &str) -> Finding {
+    Finding::ok(
+        "dns",
+        format!("{name}, from --peer, did not resolve; that node is linked at another address"),
+    )
+}
+
+/// Peers see this node at a public IP address, and none of them at the advertised one of the same family.
+/// A note, because a load balancer or a separate gateway for outgoing traffic has the same effect.
+pub fn advertised_elsewhere(advertised: &[SocketAddr], observed: &[SocketAddr]) -> Option<Finding> {
+    let public = |addresses: &[SocketAddr], is_ipv4: bool| -> Vec<IpAddr> {
+        let ips = addresses.iter().map(|address| address.ip().to_canonical());
+        ips.filter(|ip| !is_private(*ip) && ip.is_ipv4() == is_ipv4).collect()
+    };
+    [true, false].into_iter().find_map(|is_ipv4| {
+        let (advertised, observed) = (public(advertised, is_ipv4), public(observed, is_ipv4));
+        let (given, seen) = (advertised.first()?, observed.first()?);
+        let what = format!(
+            "this node advertises {given}, but peers see it at {seen}: correct --advertise unless {given} \
+             forwards to this node, as a load balancer does"
+        );
+        observed.iter().all(|ip| !advertised.contains(ip)).then(|| Finding::ok("advertise", what))
+    })
+}
+
+/// Whether loss of UDP packets can explain a missing response on this path. Other findings cover the rest.
+pub fn may_lose_udp(path: Option<&PathView>) -> bool {
+    path.is_some_and(|path| matches!(path.kind, PathKind::Direct | PathKind::Relayed))
 }
 
 /// The result of `--port-mapping`: the router's addresses for UDP and TCP, or the error.
@@ -156,7 +182,7 @@ pub fn port_mapping(
 mod tests {
     use super::*;
     use crate::api::finding::Level;
-    use crate::api::paths::{PathReason, PathView};
+    use crate::api::paths::PathReason;
     use orbweave_model::NodeId;
     use orbweave_net::Reach;
 
@@ -197,19 +223,33 @@ mod tests {
     }
 
     #[test]
-    fn blocked_udp_is_a_warning_only_on_a_node_without_any_udp_link() {
-        let levels =
-            |peers: &[PeerPathView]| indirect(peers, 8081).iter().map(|f| f.level).collect::<Vec<_>>();
-        assert_eq!(levels(&[peer("a", PathKind::Direct)]), []);
-        assert_eq!(levels(&[peer("a", PathKind::Direct), peer("c", PathKind::Tcp)]), [Level::Ok]);
-        assert_eq!(levels(&[peer("c", PathKind::Tcp)]), [Level::Warning]);
+    fn a_working_tcp_fallback_is_a_note() {
+        assert_eq!(indirect(&[peer("a", PathKind::Direct)]), []);
+        let [note] = &indirect(&[peer("c", PathKind::Tcp)])[..] else { panic!("one finding") };
+        assert!(note.level == Level::Ok && note.what.starts_with("UDP is blocked"), "{note:?}");
+    }
+
+    #[test]
+    fn packet_loss_is_suspected_only_on_a_working_udp_path() {
+        let kinds = [PathKind::Direct, PathKind::Relayed, PathKind::Tcp, PathKind::None];
+        assert_eq!(kinds.map(|kind| may_lose_udp(Some(&peer("a", kind).path))), [true, true, false, false]);
+    }
+
+    #[test]
+    fn an_advertised_ip_is_compared_with_observed_public_ones_of_its_family() {
+        let (given, other) = (at("192.0.2.1:8081"), at("203.0.113.2:4000"));
+        let note = advertised_elsewhere(&[given], &[other]).unwrap();
+        assert!(note.what.contains("advertises 192.0.2.1, but peers see it at 203.0.113.2"), "{note:?}");
+        assert_eq!(advertised_elsewhere(&[given], &[other, at("192.0.2.1:4000")]), None);
+        assert_eq!(advertised_elsewhere(&[given], &[at("10.0.0.1:8081"), at("[2001:db8::1]:8081")]), None);
+        assert_eq!(advertised_elsewhere(&[at("10.0.0.1:8081")], &[other]), None);
     }
 
     #[test]
     fn a_relayed_link_is_healthy_and_a_refused_one_names_the_relay() {
         let (mut relayed, mut refused) = (peer("c", PathKind::Relayed), peer("d", PathKind::None));
         (relayed.path.via_name, refused.path.refused_by) = (Some("a".to_owned()), Some("b".to_owned()));
-        let [note, warning] = &indirect(&[relayed, refused], 8081)[..] else { panic!("two findings") };
+        let [note, warning] = &indirect(&[relayed, refused])[..] else { panic!("two findings") };
         assert!(!note.is_wrong() && note.what.ends_with("c via a"), "{note:?}");
         assert!(warning.what.starts_with("this node and d") && warning.what.contains("and b, or a member"));
         assert!(warning.fix.as_ref().unwrap().starts_with("on b: "), "{warning:?}");

@@ -58,6 +58,8 @@ struct Facts {
     certificate: Option<Result<Certificate, CertificateError>>,
     /// Members that are held for dead, and where they were.
     down: Vec<(NodeId, Vec<SocketAddr>)>,
+    /// Members that should be reachable at any time, and their addresses.
+    always_connected: BTreeMap<NodeId, Vec<SocketAddr>>,
     /// Satellites, where no station is known.
     stationless: Vec<String>,
     /// The messages that wait here.
@@ -77,10 +79,15 @@ impl Facts {
         let plans = || members.iter().filter(|m| m.info.left != Some(true)).map(|m| (&m.name, &m.info.plan));
         let has_site = plans().any(|(_, plan)| plan.as_ref().is_some_and(|plan| plan.site.is_some()));
         let orbits = plans().filter(|(_, plan)| plan.as_ref().is_some_and(|plan| plan.orbit.is_some()));
+        let is_scheduled = node.is_scheduled(node.id());
+        let always_connected = members.iter().filter(|m| {
+            m.node != node.id() && !is_scheduled && !m.info.is_scheduled() && m.info.left != Some(true)
+        });
         Self {
+            always_connected: always_connected.map(|m| (m.node, m.info.socket_addresses())).collect(),
             stationless: orbits.filter(|_| !has_site).map(|(name, _)| name.clone()).collect(),
             queues: node.message_queues(),
-            is_scheduled: node.is_scheduled(node.id()),
+            is_scheduled,
             down: down.map(|m| (m.node, m.info.socket_addresses())).collect(),
             troubles: node.troubles(),
             versions: others().map(|m| (m.name.clone(), m.info.version.clone())).collect(),
@@ -95,14 +102,10 @@ impl Facts {
     }
 
     fn sought(&self, peers: impl IntoIterator<Item = (NodeId, Vec<SocketAddr>)>) -> Vec<Sought> {
-        let sought = |(node, mut addresses): (NodeId, Vec<SocketAddr>)| {
-            addresses.sort_unstable();
-            addresses.dedup();
-            // Every node that listens on all interfaces publishes its loopback addresses too.
-            if addresses.iter().any(|address| !address.ip().is_loopback()) {
-                addresses.retain(|address| !address.ip().is_loopback());
-            }
-            Sought { node, name: self.name(node), addresses }
+        let sought = |(node, addresses): (NodeId, Vec<SocketAddr>)| Sought {
+            node,
+            name: self.name(node),
+            addresses: links::public_first(addresses),
         };
         peers.into_iter().map(sought).collect()
     }
@@ -124,7 +127,7 @@ pub async fn findings(handle: &NodeHandle) -> Vec<Finding> {
     let folder = handle.gate().folder();
     let mut found: Vec<Finding> = Vec::new();
     let judged = disk::read(folder).ok().map(|disk| disk::judge(folder, disk));
-    let (mut unreached, mut named) = (None, BTreeSet::new());
+    let mut sought = BTreeMap::new();
     let view = network::paths(handle).await;
     found.extend(diagnosis::findings(handle, &view));
     // `diagnosis` reports these.
@@ -148,21 +151,26 @@ pub async fn findings(handle: &NodeHandle) -> Vec<Finding> {
             Trouble::ClockDisputed { peer, ahead_ms } => {
                 found.push(clock::disputed(&facts.name(*peer), *ahead_ms));
             }
-            Trouble::Unreached { sought, linked } => {
-                // Where it is known why, that is told instead.
-                let why_unknown = |(node, _): &&(NodeId, _)| {
-                    !blocked.iter().any(|peer| peer.node == *node)
-                        && !turned_away.contains_key(node)
-                        && !refused.contains(node)
-                };
-                let sought = facts.sought(sought.iter().filter(why_unknown).cloned());
-                named.extend(sought.iter().map(|sought| sought.node));
-                unreached = links::unreached(&sought, *linked);
-            }
+            Trouble::Unreached { sought: unlinked, .. } => sought.extend(unlinked.iter().cloned()),
             // Those that come later bring words of their own.
             _ => {}
         }
     }
+    let linked = network::working_peers(handle).len();
+    if linked == 0 {
+        // The remaining links have no path. The node dials these peers only after the links time out.
+        let lost = facts.always_connected.iter().filter(|(node, _)| handle.net().is_up(**node));
+        sought.extend(lost.map(|(node, addresses)| (*node, addresses.clone())));
+    }
+    // Where the cause is known, that is reported instead.
+    sought.retain(|node, _| {
+        !blocked.iter().any(|peer| peer.node == *node)
+            && !turned_away.contains_key(node)
+            && !refused.contains(node)
+    });
+    let named: BTreeSet<NodeId> = sought.keys().copied().collect();
+    let unreached = links::unreached_through(&facts.sought(sought), linked, view.network.proxy.as_deref());
+    let is_cut_off = linked == 0 && unreached.is_some();
     let blocked = blocked.into_iter().map(|PeerAddress { node, addresses }| (node, addresses));
     found.extend(links::udp_blocked(&facts.sought(blocked)));
     let names: Vec<String> = turned_away.keys().map(|node| facts.name(*node)).collect();
@@ -176,7 +184,8 @@ pub async fn findings(handle: &NodeHandle) -> Vec<Finding> {
     found.extend(links::stationless(&facts.stationless));
     found.extend(mesh::crowded(&facts.queues, facts.is_scheduled));
     // A link to a process that was killed lasts longer than what its watchers make of it.
-    let down = facts.down.iter().filter(|(node, _)| !named.contains(node)).cloned();
+    // A node that is cut off cannot tell whether the others are down.
+    let down = facts.down.iter().filter(|(node, _)| !is_cut_off && !named.contains(node)).cloned();
     found.extend(links::down(&facts.sought(down)));
     found.extend(links::advertised(&handle.net().addresses().borrow(), &facts.addresses));
     found.extend(judged);
@@ -191,18 +200,21 @@ pub async fn findings(handle: &NodeHandle) -> Vec<Finding> {
 
 /// The same, and what peers say that are asked now.
 pub async fn examined(handle: &NodeHandle) -> Vec<Finding> {
-    let peers = handle.net().peers();
-    let linked = peers.len();
-    let asked = peers.into_iter().take(ASKED_MAX).map(|peer| ask(handle, peer));
-    let (mut found, words, pairs) =
-        tokio::join!(findings(handle), join_all(asked), diagnosis::unreachable_pairs(handle));
+    let asked = network::working_peers(handle).into_iter().take(ASKED_MAX).map(|peer| ask(handle, peer));
+    let (words, pairs, ()) = tokio::join!(
+        join_all(asked),
+        diagnosis::unreachable_pairs(handle),
+        handle.network().await_first_lookups()
+    );
+    // After the queries, because a path may be found lost while they wait.
+    let (mut found, view) = tokio::join!(findings(handle), network::paths(handle));
     found.extend(pairs);
     let (mut sights, mut clocks, mut silent) = (Vec::new(), Vec::new(), Vec::new());
     for word in words.into_iter().flatten() {
         let (name, ahead_ms, word) = match word {
             Answer::Word(name, ahead_ms, word) => (name, ahead_ms, word),
-            Answer::Silence(name) => {
-                silent.push(name);
+            Answer::Silence(peer, name) => {
+                silent.extend(paths::may_lose_udp(view.to(peer)).then_some(name));
                 continue;
             }
         };
@@ -216,13 +228,16 @@ pub async fn examined(handle: &NodeHandle) -> Vec<Finding> {
     }
     found.extend(links::silent(&silent));
     found.extend(clock::among(&clocks));
-    let nat = network::paths(handle).await.network.nat;
+    let nat = view.network.nat;
     let own = handle.net().addresses().borrow().clone();
     let advertised: Vec<SocketAddr> =
         handle.network().own().advertised.into_iter().flat_map(|name| name.addresses).collect();
     found.extend(paths::without_nat_failures(&mut sights, nat, &own, &advertised));
     found.extend(links::reached(&sights));
-    found.push(Finding::ok("links", format!("linked members: {linked}")));
+    let linked = network::working_peers(handle).len();
+    if linked > 0 || found.iter().all(|finding| finding.code != "unreached") {
+        found.push(Finding::ok("links", format!("linked members: {linked}")));
+    }
     sorted(found)
 }
 
@@ -231,7 +246,7 @@ enum Answer {
     /// How far this machine's clock is ahead of its own, and what it says.
     Word(String, i64, Word),
     /// Nothing came.
-    Silence(String),
+    Silence(NodeId, String),
 }
 
 /// Asks a peer. One of an earlier version does not know the question, and gives no answer.
@@ -242,7 +257,7 @@ async fn ask(handle: &NodeHandle, peer: NodeId) -> Option<Answer> {
     };
     let (name, may_be_silent) = handle.ask(known).await?;
     let Ok(word) = timeout(PATIENCE, relay::ask_whether_reached(handle, peer)).await else {
-        return (!may_be_silent).then_some(Answer::Silence(name));
+        return (!may_be_silent).then_some(Answer::Silence(peer, name));
     };
     let (word, way) = (word.ok()?, handle.net().rtt(peer).unwrap_or_default() / 2);
     let ahead = i128::from(wall_now().0) - i128::from((word.wall + way).0);

@@ -254,7 +254,10 @@ async fn run_node(
     net.set_advertised(network.own().addresses());
     let advertised = net.addresses().borrow().clone();
     let now = Now { mono: clock.now(), wall: wall_now() };
-    node.set_addresses(now, network::record_entries(&network.options.advertise, &advertised));
+    node.set_addresses(
+        now,
+        network::record_entries(&network.options.advertise, network.options.fallback_port, &advertised),
+    );
     let mesh_name = document.name.clone();
     let handle = NodeHandle::new(Parts {
         id: key.node_id(),

@@ -57,7 +57,7 @@ impl Backend for NodeHandle {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             pid: std::process::id(),
             uptime_ms: u64::try_from(parts.started.elapsed().as_millis()).unwrap_or(u64::MAX),
-            peers: self.net().peers().len() as u32,
+            peers: network::working_peers(self).len() as u32,
             members,
             ports: parts.ports,
             settings: Some(parts.settings.clone()),

@@ -70,10 +70,14 @@ impl AddressBook {
         self.peers.values().any(|peer| !peer.names.is_empty())
     }
 
-    /// Configured names whose last lookup failed, each with the error.
-    pub fn unresolved(&self) -> Vec<(NodeId, HostPort, String)> {
+    /// Configured names whose last lookup failed, each with the error, or whose first lookup has not ended.
+    pub fn unresolved(&self) -> Vec<(NodeId, HostPort, Option<String>)> {
         let failed = self.peers.iter().flat_map(|(node, peer)| {
-            let error = |name: &HostPort| Some((*node, name.clone(), peer.names.get(name)?.error.clone()?));
+            let error = |name: &HostPort| {
+                let lookup = peer.names.get(name)?;
+                (lookup.error.is_some() || lookup.ended.is_none())
+                    .then(|| (*node, name.clone(), lookup.error.clone()))
+            };
             peer.configured.iter().filter_map(error).collect::<Vec<_>>()
         });
         failed.collect()
@@ -208,13 +212,14 @@ mod tests {
         let start = Instant::now();
         assert_eq!(book.take_due(start, 8, |_| false), [(A, name())]);
         assert_eq!(book.take_due(start + RETRY, 8, |_| false), [], "the first lookup is still running");
+        assert_eq!(book.unresolved(), [(A, name(), None)]);
         let (old, new) = (at(&["192.0.2.1:8081"]), at(&["192.0.2.77:8081"]));
         assert_eq!(book.on_resolved(start, A, &name(), Ok(old.clone())), [Update::Found(A, old.clone())]);
         assert_eq!(book.take_due(start + RETRY / 2, 8, |_| false), []);
         assert_eq!(book.take_due(start + 100 * RETRY, 8, |_| true), []);
         assert_eq!(book.take_due(start + RETRY, 8, |_| false), [(A, name())]);
         assert_eq!(book.on_resolved(start, A, &name(), Err("no such name".into())), []);
-        assert_eq!(book.unresolved(), [(A, name(), "no such name".to_owned())]);
+        assert_eq!(book.unresolved(), [(A, name(), Some("no such name".to_owned()))]);
         assert_eq!(book.on_resolved(start, A, &name(), Ok(old)), [], "unchanged addresses cause no dial");
         assert_eq!(book.unresolved(), []);
         assert_eq!(book.on_resolved(start, A, &name(), Ok(new.clone())), [Update::Found(A, new)]);

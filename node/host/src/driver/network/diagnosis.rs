@@ -1,6 +1,6 @@
 //! Gathers the facts for the findings of [`crate::doctor::paths`] and [`crate::doctor::pairs`].
 
-use super::Mapping;
+use super::{LOOKUP_GRACE, Mapping};
 use crate::api::finding::Finding;
 use crate::api::paths::{PathKind, Paths};
 use crate::doctor::pairs::{self, LinkList, Survey};
@@ -31,19 +31,26 @@ const SEEN_WITHIN: Duration = Duration::from_secs(2);
 pub fn findings(handle: &NodeHandle, view: &Paths) -> Vec<Finding> {
     let (network, own) = (handle.network(), handle.network().own());
     let port = handle.net().local_address().map_or(0, |address| address.port());
-    let mut found = paths::indirect(&view.peers, port);
+    let mut found = paths::indirect(&view.peers);
     found.extend(paths::nat(&view.network));
     let dropped = handle.net().paths().relay_dropped_packets;
     let limit = network.relay_bytes_per_s.filter(|_| network.is_dropping(dropped));
     found.extend(limit.map(|limit| paths::relay_drops(dropped, limit)));
+    let is_overdue = network.started.elapsed() >= LOOKUP_GRACE;
     for name in &own.advertised {
-        found.extend(
-            name.error.as_ref().map(|error| paths::unresolved("advertise", &name.target.to_string(), error)),
-        );
+        if name.error.is_some() || (name.addresses.is_empty() && is_overdue) {
+            found.push(paths::unresolved("advertise", &name.target.to_string(), name.error.as_deref()));
+        }
     }
+    let advertised: Vec<_> = own.advertised.iter().flat_map(|name| name.addresses.iter().copied()).collect();
+    found.extend(paths::advertised_elsewhere(&advertised, &view.network.observed));
     for (peer, name, error) in network.unresolved_peers() {
-        if view.to(peer).is_none_or(|path| path.kind == PathKind::None) {
-            found.push(paths::unresolved("peer", &name.to_string(), &error));
+        if error.is_some() || is_overdue {
+            found.push(if view.to(peer).is_none_or(|path| path.kind == PathKind::None) {
+                paths::unresolved("peer", &name.to_string(), error.as_deref())
+            } else {
+                paths::unresolved_but_linked(&name.to_string())
+            });
         }
     }
     found.extend(match &own.mapping {

@@ -13,7 +13,7 @@ pub use own::resolve;
 pub(super) use own::{OwnState, record_entries};
 pub(super) use port_mapping::Mapping;
 pub(super) use refusals::{OTHER_MESH, is_reportable_refusal};
-pub(super) use report::paths;
+pub(super) use report::{paths, working_peers};
 
 use super::NodeHandle;
 use orbweave_input::address::HostPort;
@@ -32,6 +32,8 @@ use tokio::task::JoinHandle;
 const BACKLOG: i32 = i32::MAX;
 /// How long a new ticket waits for the first DNS lookups and port mappings.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(5);
+/// A first DNS lookup that is still running this long after the start is reported: it can take 12 s to fail.
+const LOOKUP_GRACE: Duration = Duration::from_secs(2);
 /// How long dropped relay packets are reported after the last one was noticed.
 const DROPS_REPORTED_FOR: Duration = Duration::from_secs(60);
 
@@ -77,8 +79,9 @@ pub struct Network {
     /// Peers from `--peer` and from the join ticket.
     configured: BTreeMap<NodeId, Vec<HostPort>>,
     own: watch::Sender<OwnState>,
-    /// Names from `--peer` that do not resolve, each with the error.
-    unresolved_peers: Mutex<Vec<(NodeId, HostPort, String)>>,
+    /// Names from `--peer` that do not resolve, each with the error; none during the first lookup.
+    unresolved_peers: Mutex<Vec<(NodeId, HostPort, Option<String>)>>,
+    started: Instant,
     records_changed: Notify,
     /// The relay's count of dropped packets, and when it last grew.
     drops: Mutex<(u64, Option<Instant>)>,
@@ -100,12 +103,14 @@ impl Network {
                 .or_default()
                 .extend(peer.addresses.iter().copied().map(HostPort::Socket));
         }
+        let pending = options.named_peers.iter().map(|(node, name)| (*node, name.clone(), None)).collect();
         Self {
             own: watch::Sender::new(OwnState::new(&options)),
             options,
             relay_bytes_per_s,
             configured,
-            unresolved_peers: Mutex::default(),
+            unresolved_peers: Mutex::new(pending),
+            started: Instant::now(),
             records_changed: Notify::new(),
             drops: Mutex::default(),
         }
@@ -125,8 +130,16 @@ impl Network {
         self.own.borrow().clone()
     }
 
-    pub(super) fn unresolved_peers(&self) -> Vec<(NodeId, HostPort, String)> {
+    pub(super) fn unresolved_peers(&self) -> Vec<(NodeId, HostPort, Option<String>)> {
         self.unresolved_peers.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Just after the start, waits until each configured name has a result or is overdue.
+    pub(super) async fn await_first_lookups(&self) {
+        let is_pending = self.unresolved_peers().iter().any(|(_, _, error)| error.is_none());
+        if is_pending || !self.own().is_settled() {
+            tokio::time::sleep_until((self.started + LOOKUP_GRACE).into()).await;
+        }
     }
 
     /// Whether the relay's count of dropped packets, which is `count` now, grew recently.

@@ -88,16 +88,26 @@ pub(super) fn update(handle: &NodeHandle, change: impl FnOnce(&mut OwnState)) {
 }
 
 /// The addresses for the node record: advertised names first, so that they survive the limit.
-pub fn record_entries(advertise: &[HostPort], addresses: &[SocketAddr]) -> Vec<String> {
-    let names = advertise.iter().filter(|target| target.socket().is_none()).map(ToString::to_string);
-    names.chain(addresses.iter().map(ToString::to_string)).take(ADDRESSES_MAX).collect()
+pub fn record_entries(
+    advertise: &[HostPort],
+    fallback_port: Option<u16>,
+    addresses: &[SocketAddr],
+) -> Vec<String> {
+    let names = advertise.iter().filter_map(|target| {
+        let HostPort::Name(name, port) = target else { return None };
+        let ports = [*port].into_iter().chain(fallback_port.filter(|other| other != port));
+        Some(ports.map(move |port| format!("{name}:{port}")))
+    });
+    names.flatten().chain(addresses.iter().map(ToString::to_string)).take(ADDRESSES_MAX).collect()
 }
 
 /// Passes each change of the addresses on to the node.
 pub(super) async fn publish(handle: NodeHandle) {
     let mut addresses = handle.net().addresses();
     loop {
-        let entries = record_entries(&handle.network().options.advertise, &addresses.borrow_and_update());
+        let options = &handle.network().options;
+        let entries =
+            record_entries(&options.advertise, options.fallback_port, &addresses.borrow_and_update());
         if handle.inbox().send(Message::Addresses(entries)).await.is_err() {
             return;
         }
@@ -179,9 +189,9 @@ mod tests {
     fn advertised_names_stay_in_a_full_record() {
         let advertise = ["192.0.2.1:8081", "seed.example:443"].map(|text| text.parse().unwrap());
         let addresses: Vec<SocketAddr> = (1..=16).map(|last| ([192, 0, 2, last], 8081).into()).collect();
-        let entries = record_entries(&advertise, &addresses);
+        let entries = record_entries(&advertise, Some(8443), &addresses);
         assert_eq!(entries.len(), ADDRESSES_MAX);
-        assert_eq!(entries[..3], ["seed.example:443", "192.0.2.1:8081", "192.0.2.2:8081"]);
+        assert_eq!(entries[..3], ["seed.example:443", "seed.example:8443", "192.0.2.1:8081"]);
     }
 
     #[test]

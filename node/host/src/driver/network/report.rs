@@ -6,14 +6,20 @@ use crate::driver::NodeHandle;
 use orbweave_core::Node;
 use orbweave_model::NodeId;
 use orbweave_net::traversal::{self, PeerPath, Reason};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// This node's addresses, and the path to every member that has not left.
 pub async fn paths(handle: &NodeHandle) -> Paths {
     let report = handle.net().paths();
     let (network, found) = (handle.network(), report.peers);
+    let own = network.own();
+    let unresolved = own.advertised.iter().filter(|name| name.addresses.is_empty());
     let view = NetworkView {
-        addresses: record_entries(&network.options.advertise, &handle.net().addresses().borrow()),
+        addresses: record_entries(
+            &network.options.advertise,
+            network.options.fallback_port,
+            &handle.net().addresses().borrow(),
+        ),
         observed: report.observed,
         nat: match report.nat {
             traversal::Nat::Unknown => Nat::Unknown,
@@ -24,22 +30,30 @@ pub async fn paths(handle: &NodeHandle) -> Paths {
         },
         relay_bytes_per_second: network.relay_bytes_per_s,
         fallback_port: network.options.fallback_port,
-        mapped: network.own().mapping.map(|mapping| mapping.addresses()),
+        mapped: own.mapping.as_ref().map(|mapping| mapping.addresses()),
+        proxy: traversal::proxy(),
+        unresolved: unresolved.map(|name| name.target.to_string()).collect(),
     };
     let peers = handle.ask(move |node| peer_paths(node, &found)).await.unwrap_or_default();
     Paths { network: view, peers }
 }
 
+/// The linked peers that have a working path. A link outlasts its path until it times out.
+pub fn working_peers(handle: &NodeHandle) -> Vec<NodeId> {
+    let lost = handle.net().paths().peers.into_iter().filter(|path| path.path == traversal::PathKind::None);
+    let lost: BTreeSet<NodeId> = lost.map(|path| path.peer).collect();
+    handle.net().peers().into_iter().filter(|peer| !lost.contains(peer)).collect()
+}
+
 fn peer_paths(node: &Node, found: &[PeerPath]) -> Vec<PeerPathView> {
     let mut paths = BTreeMap::new();
     let members = node.members();
-    let zone = members.iter().find(|member| member.node == node.id()).map(|own| &own.info.zone);
     for member in &members {
         if member.node != node.id() && member.info.left != Some(true) {
             let is_scheduled = member.info.is_scheduled() || node.is_scheduled(node.id());
             let (reason, why) = if is_scheduled {
                 (PathReason::OutOfContact, "the link is scheduled, and there is no contact now")
-            } else if Some(&member.info.zone) != zone {
+            } else if member.info.zone != node.zone() {
                 (PathReason::OtherZone, "it is in another zone, and only gateways link zones")
             } else {
                 (PathReason::NoLink, "there is no link")
