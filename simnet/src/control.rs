@@ -220,6 +220,7 @@ impl Cluster {
     pub fn introduce(&mut self, i: usize, other: usize) {
         if i != other {
             let (peer, address) = (self.hosts[other].id, self.address(other));
+            self.note_address(i, other, address);
             self.feed(i, Input::Found { peer, addresses: vec![address] });
         }
     }

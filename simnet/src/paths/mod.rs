@@ -203,6 +203,15 @@ impl Cluster {
         }
     }
 
+    /// Passes path selection an address from `--peer` or discovery. The node ignores it while it has a link,
+    /// even a silent one.
+    pub(crate) fn note_address(&mut self, i: usize, peer: usize, address: SocketAddr) {
+        let Some(network) = &self.paths else { return };
+        let others = network.known[i].get(&peer).into_iter().flatten().filter(|known| **known != address);
+        let addresses = [&address].into_iter().chain(others).copied().collect();
+        self.set_known_addresses(i, peer, addresses);
+    }
+
     fn set_known_addresses(&mut self, i: usize, peer: usize, addresses: Vec<SocketAddr>) {
         let Some(network) = &mut self.paths else { return };
         if let Some(endpoint) = &mut network.endpoints[i] {

@@ -13,6 +13,7 @@ mod exclusive;
 mod hostile;
 mod jobs;
 mod messages;
+mod paths;
 mod placement;
 mod quotas;
 mod rebalancing;

@@ -23,7 +23,8 @@ impl Membership {
         }
         self.wake_up(now);
         let (now, me, window) = (self.now, self.me, self.timing.verdict_window);
-        let is_first = self.indirect.insert(node, now + PROOF_HOLDS).is_none();
+        let before = self.indirect.insert(node, Some(now + PROOF_HOLDS));
+        self.rejudge |= before.flatten().is_none();
         let Some(peer) = self.peers.get_mut(&node) else { return };
         let (generation, is_member) = (peer.generation, peer.is_alive());
         let was_accused = peer.verdicts.spoke(me, now, window);
@@ -34,7 +35,7 @@ impl Membership {
         if was_accused {
             self.retract_verdict(Identity { node, generation });
         }
-        if is_first {
+        if before.is_none() {
             if is_member {
                 // A response to this probe shows that the link works again.
                 self.begin_round(node);
@@ -44,15 +45,20 @@ impl Membership {
             if !is_reported {
                 self.tell(Event::Suspect { node });
             }
-            self.rejudge = true;
         }
         self.settle();
     }
 
-    /// Whether a proof from [`heard_indirectly`](Self::heard_indirectly) still holds for a peer.
+    /// Whether a peer counts as alive by a proof from [`heard_indirectly`](Self::heard_indirectly).
     #[doc(hidden)]
     pub fn is_heard_indirectly(&self, node: NodeId) -> bool {
         self.indirect.contains_key(&node)
+    }
+
+    /// Whether any peer is [heard indirectly](Self::is_heard_indirectly).
+    #[doc(hidden)]
+    pub fn hears_any_indirectly(&self) -> bool {
+        !self.indirect.is_empty()
     }
 
     /// Whether a peer counts as alive only because of such a proof: nothing should be routed to it.
@@ -62,24 +68,51 @@ impl Membership {
             && self.peers.get(&node).is_some_and(|peer| !peer.is_alive() || peer.missing_since.is_some())
     }
 
-    pub(super) fn next_proof_expiry(&self) -> Option<Mono> {
-        self.indirect.values().min().copied()
+    pub(super) fn has_proof(&self, node: NodeId) -> bool {
+        self.indirect.get(&node).is_some_and(Option::is_some)
     }
 
-    /// Peers whose proof expired are judged like any other again.
+    /// Whether a peer that was only heard indirectly has fallen silent, and is yet to be declared down.
+    pub(super) fn has_lapsed(&self, node: NodeId) -> bool {
+        self.indirect.get(&node).is_some_and(Option::is_none)
+    }
+
+    pub(super) fn next_proof_expiry(&self) -> Option<Mono> {
+        self.indirect.values().flatten().min().copied()
+    }
+
+    /// A member whose proof expired is judged like any other again. Any other peer is lost.
     pub(super) fn expire_proofs(&mut self) {
         let now = self.now;
-        let expired: Vec<_> = self.indirect.extract_if(.., |_, until| *until <= now).collect();
-        for (node, _) in expired {
-            let Some(peer) = self.peers.get_mut(&node) else { continue };
-            let generation = peer.generation;
-            if !peer.is_alive() {
-                self.tell(Event::Down { node, generation, cause: DownCause::Swim });
-            } else if !peer.is_suspect() {
+        // Judging may have been on hold when a proof lapsed.
+        self.rejudge |= self.indirect.values().any(Option::is_none);
+        let expired = self.indirect.iter().filter(|(_, until)| until.is_some_and(|until| until <= now));
+        for node in expired.map(|(node, _)| *node).collect::<Vec<_>>() {
+            self.rejudge = true;
+            let Some(peer) = self.peers.get_mut(&node).filter(|peer| peer.is_alive()) else {
+                self.indirect.insert(node, None);
+                continue;
+            };
+            self.indirect.remove(&node);
+            if !peer.is_suspect() {
                 peer.told_suspect = false;
+                let generation = peer.generation;
                 self.tell(Event::Up { node, generation, came: false });
             }
-            self.rejudge = true;
+        }
+    }
+
+    /// Declares the peers down whose proofs lapsed.
+    pub(super) fn declare_lapsed_down(&mut self) {
+        let lapsed: Vec<_> = self.indirect.extract_if(.., |_, until| until.is_none()).collect();
+        for (node, _) in lapsed {
+            let Some(peer) = self.peers.get_mut(&node) else { continue };
+            peer.clear_doubts();
+            (peer.status, peer.next_probe, peer.down_at) = (Status::Down, None, Some(self.now));
+            let generation = peer.generation;
+            self.next_down_probe = self.next_down_probe.max(self.now + self.timing.announce_min);
+            self.touched.push(node);
+            self.tell(Event::Down { node, generation, cause: DownCause::Swim });
         }
     }
 }

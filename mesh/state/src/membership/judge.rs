@@ -158,9 +158,14 @@ impl Membership {
             peer.status == Status::Down
                 && peer.down_at.is_some_and(|at| at > floor && now.since(at) <= window)
         };
-        let others = self.peers.values().filter(|peer| peer.is_alive() || just_lost(peer)).count();
+        let counts = |(node, peer): &(&NodeId, &Peer)| {
+            peer.is_alive() || just_lost(peer) || self.is_heard_indirectly(**node)
+        };
+        let others = self.peers.iter().filter(counts).count();
         let is_lost = |(node, peer): &(&NodeId, &Peer)| {
-            self.is_lost(**node, peer) || (just_lost(peer) && !self.is_heard_indirectly(**node))
+            self.is_lost(**node, peer)
+                || self.has_lapsed(**node)
+                || (just_lost(peer) && !self.has_proof(**node))
         };
         let lost = self.peers.iter().filter(is_lost).count();
         let doubtful =
@@ -196,12 +201,16 @@ impl Membership {
         for (node, cause) in lost {
             self.declare_down(node, cause);
         }
+        self.declare_lapsed_down();
         self.doubt.floor = self.now;
     }
 
     /// Looks again at everybody about whom there is any doubt, ourselves first.
     pub(super) fn judge_all(&mut self) {
         self.weigh_doubt();
+        if !self.holding() {
+            self.declare_lapsed_down();
+        }
         let doubtful: Vec<NodeId> = self
             .peers
             .iter()

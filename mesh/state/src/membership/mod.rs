@@ -187,8 +187,8 @@ pub struct Membership {
     peers: BTreeMap<NodeId, Peer>,
     /// Those that are down.
     down: BTreeSet<NodeId>,
-    /// Peers that are only [heard indirectly](indirect), and when each proof expires.
-    indirect: BTreeMap<NodeId, Mono>,
+    /// Peers that are only [heard indirectly](indirect), and when each proof expires; `None` once it has.
+    indirect: BTreeMap<NodeId, Option<Mono>>,
     ring: Ring,
     /// Those that we watch.
     targets: BTreeSet<NodeId>,

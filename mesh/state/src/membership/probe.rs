@@ -68,7 +68,7 @@ impl Membership {
         self.next_down_probe = now + self.timing.down_probe_period;
         // As all that is overdue: what comes in before the timers fire is no second gap.
         self.watchers.iter_mut().for_each(|(_, due)| *due = now.max(*due));
-        self.indirect.values_mut().for_each(|until| *until = *until + gap);
+        self.indirect.values_mut().flatten().for_each(|until| *until = *until + gap);
         self.swim_timers = std::mem::take(&mut self.swim_timers)
             .into_iter()
             .map(|((at, n), timer)| ((at + gap, n), timer))

@@ -63,3 +63,16 @@ fn an_earlier_proof_does_not_delay_failover_once_the_link_works_again() {
     sim.kill(0);
     assert!(sim.until(secs(2), |sim| sim.everyone_holds_down(0)).is_some());
 }
+
+#[test]
+fn losing_most_peers_that_were_only_heard_indirectly_causes_self_doubt_first() {
+    let mut sim = Sim::new(5, LAN, 5);
+    sim.cut(|n| n == 0);
+    sim.introduce();
+    sim.run_with_proofs(secs(20));
+    sim.run(secs(15));
+    assert!(sim.members[0].in_self_doubt() && sim.members[0].alive().count() == 5);
+    assert!(!sim.members[1].is_alive(id(0)));
+    sim.run(secs(10));
+    assert_eq!(sim.members[0].alive().count(), 1);
+}

@@ -44,6 +44,8 @@ pub(super) struct Peer {
     pub last_seen: Option<Mono>,
     /// Addresses from configuration and discovery, the most recently reported last.
     found: Vec<SocketAddr>,
+    /// A `--peer` flag or a ticket named it.
+    is_configured: bool,
     /// Only discovery reported it, so it may belong to another mesh.
     is_only_discovered: bool,
     /// The addresses in its last record, also after that expired.
@@ -149,7 +151,7 @@ impl Links {
     /// A node may be at these addresses. It is dialled until it responds.
     pub fn on_found(&mut self, ctx: &mut Context, view: &View<'_>, peer: NodeId, addresses: Vec<SocketAddr>) {
         let Some(entry) = self.entry(view, peer) else { return };
-        entry.is_only_discovered = false;
+        (entry.is_configured, entry.is_only_discovered) = (true, false);
         self.add_addresses(ctx, view, peer, addresses);
     }
 
@@ -266,8 +268,11 @@ impl Links {
     /// When a peer is dialled, if nothing new is heard of it; or when to look again.
     fn dials_at(&self, view: &View<'_>, node: NodeId, speaks_remotely: bool) -> Option<Mono> {
         let peer = self.peers.get(&node).filter(|peer| !peer.is_remote() || speaks_remotely)?;
-        let turn =
-            if is_lost(view, node, peer) { self.next_lost[usize::from(peer.is_remote())] } else { Mono(0) };
+        let turn = if is_lost(view, node, peer, self.is_alone()) {
+            self.next_lost[usize::from(peer.is_remote())]
+        } else {
+            Mono(0)
+        };
         peer.next_dial.filter(|_| peer.has_address()).map(|at| at.max(turn))
     }
 
@@ -282,10 +287,10 @@ impl Links {
         };
         let mut due: Vec<(Mono, NodeId)> = self.unlinked.iter().filter_map(due).collect();
         due.sort_unstable();
-        let is_alone = self.unlinked.len() == self.peers.len();
+        let is_alone = self.is_alone();
         for (_, node) in due {
             let Some(peer) = self.peers.get_mut(&node) else { continue };
-            let is_lost = is_lost(view, node, peer);
+            let is_lost = is_lost(view, node, peer, is_alone);
             // Gateways of other zones do not wait behind all the dead of this one.
             let next_lost = &mut self.next_lost[usize::from(peer.is_remote())];
             if (is_lost && now < *next_lost) || !peer.has_address() {
@@ -308,6 +313,10 @@ impl Links {
                 Output::Dial { peer: node, addresses }
             });
         }
+    }
+
+    fn is_alone(&self) -> bool {
+        self.unlinked.len() == self.peers.len()
     }
 
     /// The cause of failed dials is mended: every peer is dialled at once.
@@ -364,8 +373,9 @@ impl Links {
     }
 }
 
-/// Whether a peer waits for its turn among all that are lost.
-fn is_lost(view: &View<'_>, node: NodeId, peer: &Peer) -> bool {
+/// Whether a peer waits for its turn among all that are lost. While this node has no link, a configured peer
+/// does not: behind NAT it may be the only one that can be dialled.
+fn is_lost(view: &View<'_>, node: NodeId, peer: &Peer, is_alone: bool) -> bool {
     let is_down = || matches!(view.others.state(node), MemberState::Down | MemberState::Left);
-    !peer.is_expected && (peer.attempts >= SOUGHT || is_down())
+    !peer.is_expected && !(is_alone && peer.is_configured) && (peer.attempts >= SOUGHT || is_down())
 }

@@ -190,6 +190,15 @@ fn a_peer_that_is_heard_indirectly_does_not_wait_behind_the_lost_ones() {
 }
 
 #[test]
+fn a_node_without_links_dials_a_configured_peer_every_minute() {
+    let mut bench = Bench::new();
+    (0..20).for_each(|n| bench.publish(NodeId([n; 32])));
+    bench.act(|links, ctx, view| links.on_found(ctx, view, ONE, vec![address()]));
+    bench.dials_within(600);
+    assert_eq!(bench.dials_within(300).iter().filter(|(_, node)| *node == ONE).count(), 5);
+}
+
+#[test]
 fn of_two_nodes_the_one_with_the_higher_id_dials_later() {
     let mut bench = Bench::new();
     bench.publish(ONE);

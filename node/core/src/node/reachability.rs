@@ -12,6 +12,9 @@ const ADDRESS_BYTES_MAX: usize = 253 + 6;
 const CHANGES_BURST: u32 = 3;
 /// The interval between further changes. Each one sends the node record to the whole zone.
 const CHANGE_INTERVAL: Duration = Duration::from_secs(10);
+/// The longest pause between reconciliations while a member is only heard indirectly. Its records arrive
+/// only through other members, and a missed claim causes a duplicate.
+const RECONCILE_WITHIN: Duration = Duration::from_secs(2);
 
 /// Limits the rate at which new addresses are published.
 #[derive(Debug, Default)]
@@ -53,6 +56,10 @@ impl Node {
         self.membership.heard_indirectly(now, peer);
         self.zones.heard_indirectly(now, peer);
         self.links.on_heard(peer);
+        if self.membership.is_heard_indirectly(peer) {
+            self.sync.hurry(now + RECONCILE_WITHIN);
+            self.idle_until = self.idle_until.min(self.sync.next());
+        }
         self.settle(self.zones.is_gateway());
     }
 

@@ -9,12 +9,18 @@ use crate::sync::{Heard, Sync};
 use crate::zone::GATEWAYS;
 use crate::zones::Zones;
 use orbweave_model::NodeId;
+use orbweave_state::membership::{MemberState, Membership};
 use orbweave_state::record::Record;
 use orbweave_state::sync::Step;
 
 impl Node {
     pub(crate) fn with_sync<T>(&mut self, act: impl FnOnce(&mut Sync, &mut Context, &View<'_>) -> T) -> T {
-        let rest = Rest { links: &self.links, zones: &self.zones, zone: &self.info.zone };
+        let rest = Rest {
+            links: &self.links,
+            membership: &self.membership,
+            zones: &self.zones,
+            zone: &self.info.zone,
+        };
         let view = View {
             store: self.records.store(),
             speaks: self.speaks,
@@ -87,6 +93,7 @@ impl Node {
 
 struct Rest<'a> {
     links: &'a Links,
+    membership: &'a Membership,
     zones: &'a Zones,
     zone: &'a str,
 }
@@ -105,11 +112,17 @@ impl Others for Rest<'_> {
     }
 
     fn linked(&self) -> Vec<NodeId> {
-        self.links.linked().collect()
+        // The link to a peer that is only heard indirectly carries nothing. While there is such a peer, the
+        // few working links are the only source of its records, so none is wasted on the dead either.
+        let is_partial = self.membership.hears_any_indirectly();
+        let works = |peer: &NodeId| {
+            !self.membership.is_heard_indirectly(*peer) && self.membership.state(*peer) != MemberState::Down
+        };
+        self.links.linked().filter(|peer| !is_partial || works(peer)).collect()
     }
 
     fn linked_remote(&self) -> Vec<NodeId> {
-        self.links.linked_remote().collect()
+        self.links.linked_remote().filter(|peer| !self.zones.is_heard_indirectly(*peer)).collect()
     }
 
     fn speaks_remotely(&self) -> bool {

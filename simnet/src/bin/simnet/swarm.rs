@@ -8,6 +8,7 @@ use serde::Serialize;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Mutex;
+use std::time::Duration;
 
 /// Failing seeds that are made short, at most.
 const SHRUNK_MAX: usize = 3;
@@ -60,6 +61,8 @@ struct Found {
     recovery_p99_ms: Vec<u64>,
     /// The longest recovery, and its seed.
     slowest: Option<(Recovery, u64)>,
+    /// The longest time until all was well, and its seed.
+    latest: Option<(Duration, u64)>,
     bytes: Vec<u64>,
     /// Seconds of runs with paths in which surplus replicas were judged, and in which they were not.
     judged_s: [u64; 2],
@@ -151,6 +154,7 @@ impl Found {
             self.covered.entry(what).or_default();
         }
         self.converged_ms.extend(report.converged_after.map(|took| took.as_millis() as u64));
+        self.latest = self.latest.max(report.converged_after.map(|took| (took, seed)));
         self.recovery_p99_ms.extend(report.recovery_ms.p99);
         let slowest = report.recoveries.iter().max().cloned().map(|recovery| (recovery, seed));
         self.slowest = self.slowest.take().max(slowest);
@@ -176,6 +180,9 @@ impl Found {
             println!("{what}: {} {unit} in the median, {} at p99, {} at most", at(50), at(99), at(100));
         };
         spread("all was well after healing", &mut self.converged_ms, "ms");
+        if let Some((_, seed)) = self.latest {
+            println!("the slowest to converge: seed {seed}");
+        }
         spread("recovery at p99 of a seed", &mut self.recovery_p99_ms, "ms");
         if let Some((Recovery { ms, slot, at_ms }, seed)) = &self.slowest {
             println!("the slowest recovery: {slot} of seed {seed}, for {ms} ms from {at_ms} ms on");

@@ -50,6 +50,8 @@ fn without_unrelated_faults(options: &FaultOptions) -> FaultOptions {
         clock_jump: 0,
         epoch: 0,
         swizzle: 0,
+        partition: options.partition.min(1),
+        site_cut: options.site_cut.min(1),
         weather: 0,
         stranger: 0,
         liar: 0,
@@ -68,7 +70,7 @@ fn shape(dice: &mut Dice, names: &[String], plan: &mut PathsPlan) {
     match dice.below(5) {
         // A few public hosts, the rest behind NAT.
         0 | 1 => {
-            let public = dice.between(1, (count / 3).clamp(2, 4)) as usize;
+            let public = dice.between(1, (count / 2).clamp(2, 4)) as usize;
             for name in &names[public..] {
                 let nat = if dice.chance(700_000) { &mut plan.symmetric_nat } else { &mut plan.cone_nat };
                 nat.push(name.clone());
