@@ -135,10 +135,11 @@ impl Surplus {
     }
 }
 
-/// A workload on each node numbers its slots in each zone.
+/// A workload on each node numbers its slots in each zone. A deletion no longer shows whether it was one.
 fn has_slots_per_zone(cluster: &Cluster, (name, _, a, b): &Duplicate) -> bool {
-    let is_on_each_node =
-        |node: &Node| node.workloads().iter().any(|w| w.name == *name && w.spec.is_on_each_node());
+    let is_on_each_node = |node: &Node| {
+        node.workloads().iter().any(|w| w.name == *name && (w.spec.is_on_each_node() || w.spec.deleted))
+    };
     let (a, b) = (&cluster.hosts[*a], &cluster.hosts[*b]);
     a.options.zone != b.options.zone && a.up().is_some_and(is_on_each_node)
 }
