@@ -70,9 +70,9 @@ async fn an_answer_that_is_no_cbor_ends_the_exchange() {
 #[tokio::test]
 async fn every_one_byte_answer_and_every_truncation_is_refused_without_a_panic() {
     let whole = wire::encode(&answer());
-    assert!(wire::decode_open::<Answer>("an answer", &whole, 100).is_ok());
+    assert!(wire::decode_open::<Answer>("an answer", &whole, 200).is_ok());
     for end in 0..whole.len() {
-        assert!(wire::decode_open::<Answer>("an answer", &whole[..end], 100).is_err());
+        assert!(wire::decode_open::<Answer>("an answer", &whole[..end], 200).is_err());
     }
     for byte in 0..=u8::MAX {
         assert!(wire::decode_open::<Greeting>("a hello", &[byte], 100).is_err());

@@ -223,7 +223,8 @@ impl Paths {
         } else {
             pause - jitter
         };
-        let next = peer.next_round.map_or(now + pause, |soon| soon.min(now + pause));
+        let requested = peer.next_round;
+        let next = requested.map_or(now + pause, |soon| soon.min(now + pause));
         peer.next_round = Some(next);
         let Some(link) = &mut peer.link else {
             if now >= peer.sought_until.max(peer.rejoin_until) {
@@ -234,7 +235,7 @@ impl Paths {
         link.clear_silence();
         let works = if link.has_session() { round.is_confirmed } else { link.health == Health::Working };
         if works && (link.path.is_udp() || !link.has_session()) {
-            peer.next_round = None;
+            peer.next_round = requested;
         } else if works {
             if matches!(link.path, Path::Relay(_)) {
                 peer.tunnel = None;

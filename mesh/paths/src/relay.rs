@@ -214,10 +214,13 @@ impl Paths {
         {
             return None;
         }
-        let (neighbour, at) = self.routes.get(now, header.destination)?.latest;
+        let route = self.routes.get(now, header.destination)?;
+        let (neighbour, at) = route.latest;
+        // A probe must not promise a route that data cannot take.
+        let is_refused = header.is_refused || (is_ping && (route.is_refused || route.via != neighbour));
         let is_usable = now.since(at) < ROUTE_RECENT && neighbour != sender && neighbour != header.source;
         let to = self.neighbour(neighbour).filter(|_| is_usable)?;
-        Some(Hop { to, neighbour, header: Header { hops: header.hops + 1, ..header } })
+        Some(Hop { to, neighbour, header: Header { hops: header.hops + 1, is_refused, ..header } })
     }
 
     /// Forwards along this node's own path to the destination, or else back along a learned route.

@@ -35,12 +35,16 @@ impl Paths {
     /// A neighbour's frames come from a new address: it moved, or a hole opened.
     pub(crate) fn handle_new_source(&mut self, now: Mono, id: ShortId, from: SocketAddr) {
         let Some(peer) = self.peers.get_mut(&id) else { return };
-        let is_news = peer.learn(from) || peer.round.is_some();
-        if peer.link.as_ref().is_some_and(|link| link.path != Path::Direct(from)) {
-            self.react(now, id);
-            if is_news && self.search_budget.take(now, 1, 0) {
-                self.send_ping(now, id, Path::Direct(from), false);
-            }
+        let is_new = peer.learn(from);
+        if peer.link.as_ref().is_none_or(|link| link.path == Path::Direct(from)) {
+            return;
+        }
+        // Its frames keep the silence timer from firing, so only a new round shows that the old address is dead.
+        if is_new && self.search_budget.take(now, 1, 0) {
+            peer.round = None;
+            self.start_round(now, id, true);
+        } else {
+            self.probe_soon(now, id);
         }
     }
 

@@ -39,8 +39,8 @@ async fn a_node_that_is_well_is_told_from_one_that_is_down_and_why_that_is() {
     let mut mesh = Mesh::start(&[("n1", &[]), ("n2", &[])]).await;
     let all = found(&mesh.nodes[0]).await;
     for (code, says) in [
-        ("reach-udp", "n2 reach this node over UDP"),
-        ("reach-tcp", "n2 reach this node over TCP"),
+        ("reach-udp", "n2 reaches this node over UDP"),
+        ("reach-tcp", "n2 reaches this node over TCP"),
         ("clock", "agrees with that of n2"),
         ("certificate", "the certificate of n1 holds until"),
         ("version", "all members run version"),

@@ -75,6 +75,19 @@ fn either_end_may_change_its_address() {
 }
 
 #[test]
+fn a_relay_that_changes_its_address_twice_in_a_second_is_followed_at_once() {
+    let mut net = linked(&[Public, Public, Public]);
+    net.cut(1, 2);
+    net.run(Duration::from_secs(10));
+    net.renumber(0, "203.0.113.76:8081".parse().unwrap());
+    net.run(Duration::from_millis(500));
+    let address = "203.0.113.77:8081".parse().unwrap();
+    net.renumber(0, address);
+    net.run(Duration::from_millis(300));
+    assert_eq!((net.path(1, 0), net.path(2, 0)), (PathKind::Direct(address), PathKind::Direct(address)));
+}
+
+#[test]
 fn a_node_without_udp_uses_tunnels_and_udp_once_that_works() {
     let mut net = linked(&[Public, Public, TcpOnly, Symmetric]);
     assert_eq!((net.path(2, 0), net.path(1, 2)), (PathKind::Tcp, PathKind::Tcp));

@@ -377,5 +377,6 @@ impl Links {
 /// does not: behind NAT it may be the only one that can be dialled.
 fn is_lost(view: &View<'_>, node: NodeId, peer: &Peer, is_alone: bool) -> bool {
     let is_down = || matches!(view.others.state(node), MemberState::Down | MemberState::Left);
-    !peer.is_expected && !(is_alone && peer.is_configured) && (peer.attempts >= SOUGHT || is_down())
+    let skips_the_queue = peer.is_expected || (is_alone && peer.is_configured);
+    !skips_the_queue && (peer.attempts >= SOUGHT || is_down())
 }
