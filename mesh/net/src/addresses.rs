@@ -3,8 +3,10 @@
 use crate::net::Shared;
 use futures::StreamExt;
 use if_watch::IfEvent;
+use orbweave_model::NodeId;
 use orbweave_model::limit::ADDRESSES_MAX;
 use orbweave_paths::PathKind;
+use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -69,7 +71,7 @@ pub(crate) fn refresh(shared: &Shared) {
 }
 
 /// This node's addresses, then those of neighbours that can pass a join on to it.
-pub(crate) fn for_ticket(shared: &Shared) -> Vec<SocketAddr> {
+pub(crate) fn for_ticket(shared: &Shared, published: &BTreeMap<NodeId, Vec<SocketAddr>>) -> Vec<SocketAddr> {
     let own = shared.addresses.published.borrow().clone();
     let paths = shared.socket.with_paths(|paths, now| paths.report(now));
     let relays = paths.into_iter().filter_map(|path| {
@@ -79,7 +81,9 @@ pub(crate) fn for_ticket(shared: &Shared) -> Vec<SocketAddr> {
             PathKind::Direct(_) | PathKind::Tcp => None,
             PathKind::Relayed { .. } | PathKind::None => return None,
         };
-        let known = reached.into_iter().chain(shared.peer_addresses(path.peer).unwrap_or_default());
+        // The record of a member that has just joined may not be here yet.
+        let others = published.get(&path.peer).map_or(link.address.as_slice(), Vec::as_slice);
+        let known = reached.into_iter().chain(others.iter().copied());
         let mut addresses =
             distinct(known.filter(|address| !address.ip().is_loopback() || Some(*address) == reached));
         addresses.sort_by_key(|address| is_private(address.ip()));

@@ -218,10 +218,11 @@ impl Net {
         self.shared.addresses.published.subscribe()
     }
 
-    /// This node's addresses, then those of members that can pass a join on to it.
+    /// This node's addresses, then those of members that can pass a join on to it. `published` has the
+    /// addresses in their records.
     #[doc(hidden)]
-    pub fn ticket_addresses(&self) -> Vec<SocketAddr> {
-        addresses::for_ticket(&self.shared)
+    pub fn ticket_addresses(&self, published: &BTreeMap<NodeId, Vec<SocketAddr>>) -> Vec<SocketAddr> {
+        addresses::for_ticket(&self.shared, published)
     }
 
     /// Sets a member's published addresses, which are probed and redialled when its link is silent.

@@ -170,7 +170,10 @@ async fn a_member_introduces_only_joiners_whose_ticket_the_issuer_knows() {
     let unlinked = other_node(join(issuer.id, member.address, b"token", b"token").await);
     assert_eq!(unlinked, Failure::OtherNode("it has no link to the ticket's issuer".into()));
     link(&mut issuer, &mut member).await;
-    assert_eq!(issuer.net.ticket_addresses(), [issuer.address, member.address]);
+    assert_eq!(issuer.net.ticket_addresses(&[].into()), [issuer.address, member.address]);
+    let public: SocketAddr = "192.0.2.2:443".parse().expect("an address");
+    let published = [(member.id, vec![public])].into();
+    assert_eq!(issuer.net.ticket_addresses(&published), [issuer.address, public, member.address]);
 
     for at in [member.address, tcp_forwarder(member.address).await] {
         let joined = join(issuer.id, at, b"token", b"token").await.expect("a certificate");

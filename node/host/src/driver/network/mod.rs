@@ -164,7 +164,10 @@ pub(super) fn start(handle: &NodeHandle, listen: SocketAddr) -> JoinHandle<()> {
 pub(super) async fn ticket_addresses(handle: &NodeHandle) -> Vec<SocketAddr> {
     let mut own = handle.network().own.subscribe();
     let _ = tokio::time::timeout(SETTLE_TIMEOUT, own.wait_for(OwnState::is_settled)).await.map(drop);
-    handle.net().ticket_addresses()
+    let published = handle.ask(|node| {
+        node.members().into_iter().map(|member| (member.node, member.info.socket_addresses())).collect()
+    });
+    handle.net().ticket_addresses(&published.await.unwrap_or_default())
 }
 
 /// The address that stands for all interfaces: `::`, or `0.0.0.0` on a host without IPv6.
