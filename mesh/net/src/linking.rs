@@ -169,8 +169,8 @@ fn start_paths(shared: &Shared, link: &Link, boot: u64, installed: &Installed) {
 async fn let_go(shared: Arc<Shared>, peer: NodeId) {
     let Some(link) = shared.links.get(&peer) else { return };
     let Some(old) = link.superseded().clone() else { return };
-    let patience = if link.dialled_here() { SUPERSEDED_LINGER } else { 2 * SUPERSEDED_LINGER };
-    let _ = timeout(patience, old.connection.closed()).await;
+    let linger = if link.dialled_here() { SUPERSEDED_LINGER } else { 2 * SUPERSEDED_LINGER };
+    let _ = timeout(linger, old.connection.closed()).await;
     shared.links.let_go(&link);
 }
 

@@ -109,7 +109,7 @@ fn diagnose(ticket: &Ticket, attempts: &[Attempt]) -> (String, String) {
     ("a firewall drops both UDP and TCP, the address is wrong, or the node's machine is down".to_owned(), fix)
 }
 
-/// What the proxy did and the fix, if an attempt failed there.
+/// The proxy failure and its fix, if an attempt failed at the proxy.
 fn diagnose_proxy(attempts: &[&Attempt], peer: &str) -> Option<(&'static str, String)> {
     let errors = attempts.iter().filter_map(|attempt| match &attempt.tcp {
         traversal::Failure::Proxy(text) => Some((attempt.address.port(), text.as_str())),

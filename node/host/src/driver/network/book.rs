@@ -23,7 +23,7 @@ pub struct Member {
     pub is_probed: bool,
 }
 
-/// What the driver has to do after a change.
+/// An action for the driver after a change.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Update {
     /// Replace the addresses at which the network layer probes a peer.
