@@ -3,11 +3,14 @@
 mod container;
 mod files;
 mod secret;
+mod shared;
 mod swap;
 
 pub use container::ContainerUse;
 pub use files::{FileUse, is_guest_path, lies_in};
 pub use secret::SecretUse;
+#[doc(hidden)]
+pub use shared::{HAS_SHARED_STORES, SHARED_STORE, SharedName, SharedNameError};
 pub use swap::{Migration, MigrationStage, Replaced};
 
 use crate::limit;

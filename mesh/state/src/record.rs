@@ -52,6 +52,12 @@ impl RecordKind {
     pub const RECEIPT: Self = Self(12);
     /// Which value the secret has that the key names, by its hash. By a principal that may operate; kept.
     pub const SECRET: Self = Self(13);
+    /// A node's part in choosing the voters of the workload that the key names. By the node; kept.
+    #[doc(hidden)]
+    pub const ROSTER: Self = Self(14);
+    /// A request for particular voters of the workload that the key names. By a principal that may operate; kept.
+    #[doc(hidden)]
+    pub const VOTER_ORDER: Self = Self(15);
 
     /// How far records of this kind travel. What only a newer version understands stays in
     /// its zone, where its author has a node record.
@@ -64,7 +70,9 @@ impl RecordKind {
             | Self::CERTIFICATE
             | Self::CORDON
             | Self::QUOTA
-            | Self::SECRET => Scope::Mesh,
+            | Self::SECRET
+            | Self::ROSTER
+            | Self::VOTER_ORDER => Scope::Mesh,
             _ => Scope::Zone,
         }
     }

@@ -472,7 +472,9 @@ fn life(kind: RecordKind) -> Life {
         | RecordKind::CERTIFICATE
         | RecordKind::CORDON
         | RecordKind::QUOTA
-        | RecordKind::SECRET => Life::Kept,
+        | RecordKind::SECRET
+        | RecordKind::ROSTER
+        | RecordKind::VOTER_ORDER => Life::Kept,
         // A claim, and what only a newer version understands.
         _ => Life::With(Anchor::Node),
     }

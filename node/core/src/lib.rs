@@ -32,6 +32,8 @@ mod common;
 mod context;
 mod cut_off;
 mod disk;
+#[doc(hidden)]
+pub mod durability;
 mod entries;
 pub mod identity;
 pub mod job;

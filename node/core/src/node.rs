@@ -26,6 +26,7 @@ mod secrets;
 mod start;
 mod submissions;
 mod sync;
+mod voters;
 mod zones;
 
 pub(crate) use config::Own;

@@ -196,9 +196,13 @@ impl Node {
         let exclusive = self.exclusive(name).cloned();
         let topics = Some(Topics::clone(&desired.topics)).filter(|topics| !topics.is_empty());
         let uses = Some(Uses::clone(&desired.uses)).filter(|uses| !uses.is_empty());
-        let stores = desired.stores.as_deref().cloned();
+        let stores = desired.stores.as_deref().map(|stores| {
+            let voters = self.store_voters(name).unwrap_or(&stores.voters).clone();
+            crate::register::StoreVoters { voters, since: stores.since }
+        });
         let drops_stores = desired.drops_stores.then_some(true);
-        let options = WorkloadOptions { topics, uses, stores, drops_stores };
+        let across_zones = desired.across_zones.then_some(true);
+        let options = WorkloadOptions { topics, uses, stores, drops_stores, across_zones };
         if exclusive == desired.spec.exclusive {
             return Some(desired.spec.encode_with(&options));
         }

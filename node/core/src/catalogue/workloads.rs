@@ -40,6 +40,8 @@ pub(crate) struct Desired {
     pub stores: Option<Arc<StoreVoters>>,
     /// Whether these are deleted with it.
     pub drops_stores: bool,
+    /// Whether their voters are to be in different zones.
+    pub across_zones: bool,
 }
 
 /// The revision before, and this node's verdict on its release.
@@ -206,8 +208,19 @@ impl Catalogue {
         let covered = self.desired.get(name).and_then(|before| before.covered).filter(|_| stays);
         let (topics, uses, stores) = (body.topics.clone(), body.uses.clone(), body.stores.clone());
         let (run_key, drops_stores) = (body.run_key, body.drops_stores && spec.deleted);
-        let desired =
-            Desired { run_key, spec, hlc, release, previous, covered, topics, uses, stores, drops_stores };
+        let desired = Desired {
+            run_key,
+            spec,
+            hlc,
+            release,
+            previous,
+            covered,
+            topics,
+            uses,
+            stores,
+            drops_stores,
+            across_zones: body.across_zones,
+        };
         self.changes.components |= self.desired.insert(name.clone(), desired).is_some();
         self.note_topics(name);
         self.changes.specified.insert(name.clone());

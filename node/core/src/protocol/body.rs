@@ -54,6 +54,7 @@ pub(crate) struct WorkloadBody {
     pub uses: Arc<Uses>,
     pub stores: Option<Arc<StoreVoters>>,
     pub drops_stores: bool,
+    pub across_zones: bool,
     release: OnceLock<Release>,
 }
 
@@ -63,7 +64,8 @@ impl WorkloadBody {
             let spec = Arc::new(WorkloadSpec::decode(body)?);
             // Nodes of the first release keep a record whatever its options say, and stores are to hold the same: what
             // cannot be read of them is not refused, and gives no right.
-            let WorkloadOptions { topics, uses, stores, drops_stores } = WorkloadOptions::readable(body);
+            let WorkloadOptions { topics, uses, stores, drops_stores, across_zones } =
+                WorkloadOptions::readable(body);
             Ok(Self {
                 run_key: spec.run_key(),
                 spec,
@@ -71,6 +73,7 @@ impl WorkloadBody {
                 uses: Arc::new(uses.unwrap_or_default()),
                 stores: stores.map(Arc::new),
                 drops_stores: drops_stores.unwrap_or(false),
+                across_zones: across_zones.unwrap_or(false),
                 release: OnceLock::new(),
             })
         })

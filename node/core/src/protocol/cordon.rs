@@ -1,6 +1,7 @@
 //! Nodes that people took out of service: they take nothing new, and where they are
 //! drained, what they hold goes to others.
 
+use crate::common::joined;
 use minicbor::{Decode, Encode};
 use orbweave_model::limit;
 use orbweave_model::wire::{self, WireError};
@@ -34,7 +35,27 @@ pub struct Cordon {
     pub service: Service,
 }
 
+/// The keys of a cordon record beyond [`Cordon`]. Released nodes keep and ignore them.
+#[derive(Encode, Decode)]
+#[cbor(map)]
+struct Maintenance {
+    #[n(2)]
+    keeps_data: Option<bool>,
+}
+
 impl Cordon {
+    /// The body of a record that also keeps the node's copies of data in place.
+    #[doc(hidden)]
+    pub fn encode_keeping_data(&self) -> Vec<u8> {
+        joined(&self.encode(), &wire::encode(&Maintenance { keeps_data: Some(true) }))
+    }
+
+    /// Whether a record's body is from [`Cordon::encode_keeping_data`].
+    pub(crate) fn keeps_data(body: &[u8]) -> bool {
+        let read = wire::decode_open::<Maintenance>("a cordon", body, limit::RECORD_BYTES_MAX);
+        read.is_ok_and(|read| read.keeps_data == Some(true))
+    }
+
     /// The bytes of a record's body.
     pub fn encode(&self) -> Vec<u8> {
         wire::encode(self)

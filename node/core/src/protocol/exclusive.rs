@@ -16,6 +16,9 @@ pub const LEASE: (Duration, Duration) = (Duration::from_secs(2), Duration::from_
 /// holds as long as none is worse. Crystals are a hundred times better.
 pub const DRIFT_MAX_PPM: u32 = 10_000;
 
+/// The change numbers that a restart of the voters skips.
+const RESTART_GAP: u64 = 1_024;
+
 /// A node as a voter, and the change by which it came to lend.
 pub type Voter = (Change, NodeId);
 
@@ -75,6 +78,23 @@ impl Exclusive {
     pub fn followed_by(&self, voters: Vec<NodeId>) -> Self {
         let next = Successors { change: self.change().next(&voters), after: self.change(), voters };
         Self { voters: self.lenders().to_vec(), lease_ms: self.lease_ms, next: Some(next) }
+    }
+
+    /// These voters, starting with the data that they have and without the consent of the previous voters: for
+    /// stores that were deleted, or to recover from one surviving copy.
+    #[doc(hidden)]
+    pub fn restarted_with(&self, voters: Vec<NodeId>) -> Self {
+        // Above any change that the previous voters may have made unseen.
+        let after = Change((self.change().number() + RESTART_GAP).min(u64::from(u32::MAX - 1)) << 32);
+        let next = Successors { change: after.next(&voters), after, voters: voters.clone() };
+        Self { voters, lease_ms: self.lease_ms, next: Some(next) }
+    }
+
+    /// Whether it is the result of [`Exclusive::restarted_with`].
+    #[doc(hidden)]
+    pub fn is_restart(&self) -> bool {
+        let is_gap = |after: Change| after.number() > 0 && after.0 as u32 == 0;
+        self.next.as_ref().is_some_and(|next| is_gap(next.after) && next.voters == self.voters)
     }
 
     /// Who lends in the end.

@@ -16,6 +16,7 @@ pub mod message;
 pub mod node_info;
 pub mod quota;
 pub mod register;
+pub(crate) mod roster;
 pub mod summary;
 pub mod vault;
 pub mod voting;

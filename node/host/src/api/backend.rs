@@ -61,6 +61,16 @@ impl From<Bytes> for Pieces {
     }
 }
 
+/// Routes by the token that they need.
+#[doc(hidden)]
+#[derive(Debug, Default)]
+pub struct Routes {
+    /// Open to the read-only token: they change nothing, and show no secrets or stored values.
+    pub(crate) reading: axum::Router,
+    /// Open to the full token only.
+    pub(crate) changing: axum::Router,
+}
+
 /// The node behind the API.
 pub trait Backend: Clone + Send + Sync + 'static {
     /// The node, and how it sees its mesh.
@@ -75,6 +85,11 @@ pub trait Backend: Clone + Send + Sync + 'static {
     #[doc(hidden)]
     fn paths(&self) -> impl Future<Output = Paths> + Send {
         async { Paths::default() }
+    }
+    /// Further routes that the node serves itself.
+    #[doc(hidden)]
+    fn routes(&self) -> Routes {
+        Routes::default()
     }
     /// Every zone that is known, the node's own first.
     fn zones(&self) -> impl Future<Output = Vec<ZoneView>> + Send;

@@ -38,6 +38,8 @@ pub mod backend;
 pub mod client;
 mod codes;
 pub mod dashboard;
+#[doc(hidden)]
+pub mod drain;
 pub mod error;
 pub mod event;
 pub mod explanation;
@@ -55,11 +57,17 @@ pub mod paths;
 pub mod secret;
 pub mod server;
 pub mod sky;
+#[doc(hidden)]
+pub mod store_data;
 mod streams;
 #[cfg(test)]
 mod tests;
+#[doc(hidden)]
+pub mod trust;
 pub mod types;
 pub mod uses;
+#[doc(hidden)]
+pub mod voters;
 pub mod zone;
 
 pub use backend::Backend;

@@ -143,7 +143,9 @@ pub(super) type Api<B> = State<Arc<Shared<B>>>;
 
 /// All routes. Where they are `guarded`, each wants the token that it needs.
 fn routes<B: Backend>(shared: Arc<Shared<B>>, guarded: bool) -> Router {
-    let (mut reading, mut changing) = (reading(), changing());
+    let own = shared.backend.routes();
+    let mut reading = reading().merge(own.reading.with_state(()));
+    let mut changing = changing().merge(own.changing.with_state(()));
     if guarded {
         reading = reading.route_layer(middleware::from_fn(access::to_read));
         changing = changing.route_layer(middleware::from_fn(access::to_change));

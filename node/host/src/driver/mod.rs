@@ -34,6 +34,7 @@ mod objects;
 mod options;
 mod queues;
 mod relay;
+mod routes;
 mod secrets;
 mod shares;
 mod sky;

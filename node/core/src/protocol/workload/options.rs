@@ -27,6 +27,9 @@ pub struct WorkloadOptions {
     /// Of one that is deleted: whether its stores are deleted too.
     #[n(24)]
     pub drops_stores: Option<bool>,
+    /// Whether the voters of its stores are to be in different zones, even if one zone has enough nodes.
+    #[n(25)]
+    pub across_zones: Option<bool>,
 }
 
 impl WorkloadOptions {
@@ -56,6 +59,8 @@ struct WithoutUses {
     stores: Option<StoreVoters>,
     #[n(24)]
     drops_stores: Option<bool>,
+    #[n(25)]
+    across_zones: Option<bool>,
 }
 
 impl WorkloadOptions {
@@ -64,10 +69,10 @@ impl WorkloadOptions {
     pub(crate) fn readable(body: &[u8]) -> Self {
         Self::decode(body).unwrap_or_else(|_| {
             let rest = wire::decode_open("the options of a workload", body, limit::RECORD_BYTES_MAX);
-            let WithoutUses { topics, stores, drops_stores } = rest.unwrap_or_default();
+            let WithoutUses { topics, stores, drops_stores, across_zones } = rest.unwrap_or_default();
             let topics = topics.filter(|topics| topics.beyond().is_none());
             let stores = stores.filter(|stores| stores.voters.beyond(0).is_none());
-            Self { topics, uses: None, stores, drops_stores }
+            Self { topics, uses: None, stores, drops_stores, across_zones }
         })
     }
 }

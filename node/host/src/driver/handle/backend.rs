@@ -80,6 +80,10 @@ impl Backend for NodeHandle {
         network::paths(self).await
     }
 
+    fn routes(&self) -> crate::api::backend::Routes {
+        crate::driver::routes::of(self)
+    }
+
     async fn zones(&self) -> Vec<ZoneView> {
         self.ask(zones::zones).await.unwrap_or_default()
     }

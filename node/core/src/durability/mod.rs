@@ -1,0 +1,39 @@
+//! Types through which drivers and the simulator use replicated data: errors, object transfers and reports.
+
+mod error;
+mod objects;
+mod report;
+
+pub use crate::protocol::roster::VoterOrder;
+pub use error::StoreError;
+pub use objects::{FetchOutcome, ObjectFetch, UploadQuorum};
+pub use report::{
+    ChangeReport, GroupKind, GroupReport, Health, Obstacle, Risk, RiskKind, StoreUsage, VoterReport,
+    VoterState,
+};
+
+use crate::io::CommandId;
+use crate::register::StoreOutcome;
+use std::time::Duration;
+
+/// Copies that the mesh keeps of each store, given enough nodes.
+pub const COPIES: usize = 3;
+/// The default time for which a voter may be dead before it is replaced.
+pub const REPLACE_AFTER: Duration = Duration::from_secs(5 * 60);
+/// The least such time for a node that was drained with its data kept in place.
+pub const MAINTENANCE_TIME: Duration = Duration::from_secs(3_600);
+
+/// Work for the driver, from [`Node::poll_store_event`](crate::Node::poll_store_event).
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum StoreEvent {
+    /// An operation has ended.
+    Completed {
+        /// The operation.
+        id: CommandId,
+        /// Its result.
+        result: Result<StoreOutcome, StoreError>,
+    },
+    /// This node needs an object's bytes. Report the result with
+    /// [`Node::object_fetched`](crate::Node::object_fetched), exactly once.
+    FetchObject(Box<ObjectFetch>),
+}

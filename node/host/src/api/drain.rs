@@ -1,0 +1,1 @@
+//! What stopping a node would put at risk.

@@ -1,0 +1,1 @@
+//! The voters of stores and exclusive work.

@@ -1,0 +1,1 @@
+//! Missing copies and lost quorums are visible.

@@ -1,0 +1,1 @@
+//! Disk space is given back.

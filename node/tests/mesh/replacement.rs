@@ -1,0 +1,1 @@
+//! Data survives the replacement of machines.
