@@ -154,13 +154,56 @@ impl Plant {
     }
 }
 
+/// A defect in the handover of stored data to new voters. [`Plant`] is released and cannot gain variants.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum HandoverDefect {
+    /// A new voter does not wait for the writes since its first copy.
+    SkipsDelta,
+    /// A new voter does not wait for the bytes of objects.
+    SkipsObjects,
+}
+
+impl HandoverDefect {
+    /// All of them.
+    pub const ALL: &[Self] = &[Self::SkipsDelta, Self::SkipsObjects];
+
+    /// Its name, in reports.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::SkipsDelta => "handover-skips-delta",
+            Self::SkipsObjects => "handover-skips-objects",
+        }
+    }
+
+    /// Whether this defect is injected on this thread: never.
+    #[cfg(not(feature = "plants"))]
+    pub const fn is_on(self) -> bool {
+        false
+    }
+}
+
 #[cfg(feature = "plants")]
 mod sown {
-    use super::Plant;
+    use super::{HandoverDefect, Plant};
     use std::cell::Cell;
 
     thread_local! {
         static SOWN: Cell<Option<Plant>> = const { Cell::new(None) };
+        static HANDOVER: Cell<Option<HandoverDefect>> = const { Cell::new(None) };
+    }
+
+    impl HandoverDefect {
+        /// Injects a defect into all that runs on this thread from now on, or none.
+        pub fn inject(defect: Option<Self>) {
+            HANDOVER.set(defect);
+        }
+
+        /// Whether this defect is injected on this thread.
+        pub fn is_on(self) -> bool {
+            HANDOVER.get() == Some(self)
+        }
     }
 
     /// Plants a defect into all that runs on this thread from now on, or none.
