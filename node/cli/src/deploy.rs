@@ -1,6 +1,11 @@
 //! `deploy` and `delete`: a new generation of a workload, signed by its operator.
 
-use super::args::{DeleteArgs, DeployArgs, SourceArgs};
+mod delete;
+mod shared;
+
+pub use delete::delete;
+
+use super::args::{DeployArgs, SourceArgs};
 use super::failure::Failure;
 use super::naming::{no_workload, parts_of};
 use super::output::{self, Format};
@@ -14,10 +19,12 @@ use orbweave_host::api::{ApiError, Client, ClientError};
 use orbweave_host::state_dir::StateDir;
 use orbweave_input::component::{Component, fit, unmet};
 use orbweave_input::manifest::ManifestFile;
+use orbweave_model::uses::SharedName;
 use orbweave_model::{Hash, Hlc, MeshId, PublicKey, Wall, WorkloadName, limit};
 use orbweave_state::record::{Record, RecordKind};
 use orbweave_trust::{Release, SecretKey, Strict};
 use serde::Serialize;
+use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::path::Path;
 
@@ -31,6 +38,8 @@ struct Deployed<'a> {
     publisher: Option<PublicKey>,
     operator: PublicKey,
     unchanged: bool,
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    shared_stores: BTreeSet<String>,
 }
 
 /// A manifest with all that a new generation of its workload is made of.
@@ -94,6 +103,8 @@ pub struct Source {
     pub workloads: Vec<Prepared>,
     /// Workloads of the application that the manifest names no more.
     pub dropped: Vec<WorkloadName>,
+    /// The shared stores that its workloads use.
+    pub owners: Vec<shared::Owner>,
 }
 
 /// Reads the manifest and its components, and signs a release where there is none that is
@@ -144,7 +155,8 @@ pub async fn prepare(client: &Client, dir: &StateDir, args: &SourceArgs) -> Resu
             }
         }
     }
-    Ok(Source { application, workloads, dropped })
+    let owners = shared::prepare(client, &workloads, &dropped).await?;
+    Ok(Source { application, workloads, dropped, owners })
 }
 
 async fn prepare_one(
@@ -156,7 +168,16 @@ async fn prepare_one(
     let name = &file.manifest.metadata.name;
     let path = file.component();
     let component = Component::read(&path, &args.registries.plain()).await?;
-    let known = spec_of(client, name).await?;
+    let (known, known_options) = (spec_of(client, name).await?, options_of(client, name).await?);
+    if let Some(store) =
+        SharedName::of_owner(name).filter(|_| known.as_ref().is_none_or(|known| known.deleted))
+    {
+        return Err(Failure::new(format!("the name {name} is reserved for the store {store}"))
+            .fix("choose another name"));
+    }
+    if let Some(known) = &known {
+        delete::check_namespace(name, &file.manifest.metadata.namespace, known, &known_options)?;
+    }
     fit::check(&component, &file, &args.file, known.as_ref().is_some_and(|known| known.exclusive.is_some()))?;
     let component = component.with_files(&file.manifest.spec.uses.files, file.folder())?;
     component.tell();
@@ -194,7 +215,8 @@ async fn prepare_one(
         state = before.as_ref().map(|before| before.state);
         rollout::carry_on(rollout, run_key, known, before.as_ref());
     }
-    let (known_options, mut options) = (options_of(client, name).await?, file.manifest.options());
+    let mut options = file.options();
+    shared::warn_of_private_data(name, &known_options, &options);
     secret::check(client, &file.manifest.spec.uses).await?;
     provider::carry_on(name, &known_options, &mut options)?;
     options.stores = voters::of_stores(client, name, &spec, (&known_options, &options)).await?;
@@ -242,6 +264,14 @@ pub async fn run(client: &Client, dir: &StateDir, args: DeployArgs) -> Result<()
         hand_in(client, prepared.bytes.clone()).await?;
     }
     mentions::warn_of_missing(client, &source.workloads).await;
+    for owner in source.owners.iter().filter(|owner| !owner.is_unchanged) {
+        let status: Status = client.get("/v1/status").await?;
+        submit_with(client, &operator, status.mesh, owner.name.owner(), (&owner.spec, &owner.options))
+            .await?;
+        if let (Format::Text, Some(summary)) = (args.output.format, owner.summary()) {
+            output::say(&summary)?;
+        }
+    }
     let mut deployed = Vec::new();
     for prepared in &source.workloads {
         let done = deploy_one(client, &operator, prepared, &args).await;
@@ -261,7 +291,7 @@ pub async fn run(client: &Client, dir: &StateDir, args: DeployArgs) -> Result<()
     }
     // Until then what ran before may call it.
     for name in &source.dropped {
-        delete_one(client, &operator, name, false).await?;
+        delete::delete_one(client, &operator, name, false).await?;
         if args.output.format == Format::Text {
             output::say(&format!("Deleted {name}, which the manifest names no more\n"))?;
         }
@@ -309,6 +339,7 @@ async fn deploy_one<'a>(
         publisher: prepared.publisher,
         operator: operator.public(),
         unchanged: unchanged.is_some(),
+        shared_stores: prepared.file.shared().iter().map(|used| used.name.to_string()).collect(),
     })
 }
 
@@ -329,68 +360,6 @@ fn topics_in_words(options: &WorkloadOptions) -> String {
 /// A number of replicas in words.
 pub fn replicas(count: u32) -> String {
     if count == 1 { "1 replica".to_owned() } else { format!("{count} replicas") }
-}
-
-/// Says that workloads should be gone, or all of an application.
-pub async fn delete(client: &Client, dir: &StateDir, args: DeleteArgs) -> Result<(), Failure> {
-    let operator = release::operator_key(dir, args.operator_key.as_deref())?;
-    let (mut workloads, mut names) = (Vec::new(), args.names);
-    if let Some(path) = &args.file {
-        let described = manifests::workloads(path, false)?.into_iter().next();
-        names.extend(described.map(|file| file.application.unwrap_or(file.manifest.metadata.name)));
-    }
-    for name in names {
-        let is_there = spec_of(client, &name).await?.is_some_and(|spec| !spec.deleted);
-        let has_swaps = options_of(client, &name).await?.uses.is_some();
-        let is_workload = is_there || (args.data && (has_swaps || keeps_data(client, &name).await?));
-        let parts = if is_workload { Vec::new() } else { parts_of(client, &name).await? };
-        if !is_workload && parts.is_empty() {
-            // Before any of the others is deleted.
-            return Err(no_workload(client, &name).await);
-        }
-        workloads.extend(if is_workload { vec![name] } else { parts });
-    }
-    workloads.sort();
-    workloads.dedup();
-    for name in &workloads {
-        delete_one(client, &operator, name, args.data).await?;
-        output::say(&format!("Deleted {name}\n"))?;
-        if !args.data && keeps_data(client, name).await? {
-            output::note(&format!(
-                "what it keeps in the mesh stays for the next deployment: `orbweave delete {name} --data` deletes that too"
-            ));
-        }
-    }
-    Ok(())
-}
-
-/// Whether nodes of the mesh keep what a workload wrote, also once it is deleted.
-async fn keeps_data(client: &Client, name: &WorkloadName) -> Result<bool, Failure> {
-    let options = options_of(client, name).await?;
-    Ok(options.stores.is_some() && options.drops_stores != Some(true))
-}
-
-async fn delete_one(
-    client: &Client,
-    operator: &SecretKey,
-    name: &WorkloadName,
-    with_data: bool,
-) -> Result<(), Failure> {
-    let status: Status = client.get("/v1/status").await?;
-    // It may be deleted already, but for its data.
-    let Some(known) = spec_of(client, name).await? else { return Err(no_workload(client, name).await) };
-    // Whoever takes the name again goes by the same voters.
-    let spec = WorkloadSpec { exclusive: known.exclusive, ..WorkloadSpec::deletion(known.generation + 1) };
-    let mut options = WorkloadOptions::default();
-    let before = options_of(client, name).await?;
-    if let Some(uses) = before.uses.filter(|_| !with_data) {
-        provider::no_copy_under_way(name, &uses)?;
-        options.uses = Some(uses.into_swaps()).filter(|uses| !uses.is_empty());
-    }
-    // The same nodes vote where the name is taken again: others would not know who voted last.
-    options.stores = before.stores;
-    options.drops_stores = with_data.then_some(true);
-    submit_with(client, operator, status.mesh, name, (&spec, &options)).await
 }
 
 fn read_release(path: &Path) -> Result<Vec<u8>, Failure> {

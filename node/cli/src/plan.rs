@@ -13,6 +13,7 @@ use orbweave_host::api::types::{Fate, NodeRef, Plan, PlannedView};
 use orbweave_host::api::{Client, ClientError};
 use orbweave_host::state_dir::StateDir;
 use orbweave_model::WorkloadName;
+use orbweave_model::uses::SharedName;
 use serde::Serialize;
 
 /// The exit code where something would change.
@@ -74,7 +75,7 @@ pub async fn misgivings(client: &Client, name: &WorkloadName, spec: &WorkloadSpe
 }
 
 async fn ask(client: &Client, dir: &StateDir, args: &PlanArgs) -> Result<ToldAll, Failure> {
-    let Source { application, workloads, dropped } = prepare(client, dir, &args.source).await?;
+    let Source { application, workloads, dropped, mut owners } = prepare(client, dir, &args.source).await?;
     mentions::warn_of_missing(client, &workloads).await;
     let mut told = Vec::new();
     for prepared in &workloads {
@@ -88,6 +89,12 @@ async fn ask(client: &Client, dir: &StateDir, args: &PlanArgs) -> Result<ToldAll
         }
         // What is granted is told of a new workload too.
         fields.extend(uses::changes(&prepared.known_options, &prepared.options));
+        // A shared store is shown once, with its first user.
+        let is_used = |name: &SharedName| prepared.file.shared().iter().any(|used| used.name == *name);
+        for owner in owners.extract_if(.., |owner| is_used(&owner.name)) {
+            plan.changes |= !owner.is_unchanged;
+            fields.extend(owner.changes());
+        }
         told.push(Told { plan, fields });
     }
     Ok(ToldAll { application, workloads: told, deleted: dropped })

@@ -30,8 +30,13 @@ pub fn in_words(options: &WorkloadOptions) -> String {
 
 /// What differs, by the names of a manifest.
 pub fn changes(known: &WorkloadOptions, wanted: &WorkloadOptions) -> Vec<Change> {
-    let [known, wanted] =
-        [known, wanted].map(|options| options.uses.as_ref().map(fields).unwrap_or_default());
+    let [known, wanted] = [known, wanted].map(|options| {
+        let mut all = options.uses.as_ref().map(fields).unwrap_or_default();
+        all.extend(
+            options.across_zones.map(|across| ("spec.uses.*.acrossZones".to_owned(), across.to_string())),
+        );
+        all
+    });
     let names: BTreeSet<&String> = known.keys().chain(wanted.keys()).collect();
     let differs = names.into_iter().filter(|name| known.get(*name) != wanted.get(*name));
     let change = |field: &String| {

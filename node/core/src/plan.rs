@@ -7,12 +7,11 @@ use crate::messaging::Topics;
 use crate::node::Node;
 use crate::why::nowhere;
 use crate::workload::{WorkloadOptions, WorkloadSpec};
-use orbweave_model::uses::Uses;
+use orbweave_model::uses::{SharedName, Uses};
 use orbweave_model::{NodeId, WorkloadName};
 use orbweave_scheduler::candidate::{Choice, Need};
 use orbweave_scheduler::rivals::{self, Phase};
 use orbweave_scheduler::verdict::Verdict;
-use orbweave_trust::Release;
 use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
 use std::sync::Arc;
@@ -81,17 +80,9 @@ impl Node {
     pub fn plan(&self, name: &WorkloadName, spec: &WorkloadSpec) -> Plan {
         let wanted = if spec.deleted { 0 } else { spec.replicas };
         let before = self.catalogue.workloads().get(name);
-        let release = Release::verify(
-            &spec.release,
-            &self.authority,
-            self.catalogue.guard(),
-            self.ctx.wall(),
-            &*self.ctx.check,
-        );
-        let (imports, refused) = match &release {
-            _ if spec.deleted => (Vec::new(), None),
-            Ok(release) => (release.statement().imports.clone(), None),
-            Err(why) => (Vec::new(), Some(why.to_string())),
+        let (imports, refused) = match self.release_to_run(name, spec) {
+            Ok(release) => (release.map(|r| r.statement().imports.clone()).unwrap_or_default(), None),
+            Err(why) => (Vec::new(), Some(why)),
         };
         let refused = refused.or_else(|| self.may_be_as_exclusive(name, spec).err());
         let anew = before.is_none_or(|before| before.run_key != spec.run_key());
@@ -187,6 +178,21 @@ impl Node {
     pub fn uses_of(&self, name: &WorkloadName) -> Option<&Arc<Uses>> {
         let desired = self.catalogue.workloads().get(name).filter(|desired| !desired.spec.deleted);
         desired.map(|desired| &desired.uses)
+    }
+
+    /// [`Node::uses_of`] without the shared stores that the workload may not open: those of other namespaces,
+    /// and those that do not exist.
+    #[doc(hidden)]
+    pub fn granted_uses(&self, name: &WorkloadName) -> Option<Uses> {
+        let mut uses = Uses::clone(self.uses_of(name)?);
+        let workloads = self.catalogue.workloads();
+        let namespace = workloads.get(name)?.spec.namespace();
+        uses.retain_shared(|shared: &SharedName| {
+            let owner =
+                workloads.get(shared.owner()).filter(|owner| owner.spec.deleted && !owner.drops_stores);
+            *shared.namespace() == namespace && owner.is_some_and(|owner| owner.spec.namespace() == namespace)
+        });
+        Some(uses)
     }
 
     /// The specification of a workload that holds, as its bytes; what it is today is

@@ -10,7 +10,7 @@ use crate::grant::MeshStores;
 use crate::limit;
 use crate::tls::Tls;
 use folder::{Folder, Location};
-use orbweave_model::uses::ContainerUse;
+use orbweave_model::uses::{ContainerUse, SHARED_STORE};
 use orbweave_wasm::Container;
 pub use parts::Parts;
 use s3::Bucket;
@@ -42,6 +42,9 @@ impl Blobs {
         mesh: Option<&dyn MeshStores>,
     ) -> BTreeMap<String, Arc<dyn Container>> {
         let container = |name: &str, used: &ContainerUse| -> Option<Arc<dyn Container>> {
+            if let Some(shared) = used.shared() {
+                return mesh?.container(shared.owner().as_str(), SHARED_STORE);
+            }
             if used.mesh.is_some() {
                 return mesh?.container(&exit.workload, name);
             }

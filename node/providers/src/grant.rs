@@ -18,7 +18,7 @@ use arc_swap::ArcSwap;
 use futures::future::BoxFuture;
 use http::{Request, Response};
 use orbweave_core::migration::Report;
-use orbweave_model::uses::{MESH, StoreUse, Uses, is_guest_path};
+use orbweave_model::uses::{MESH, SHARED_STORE, StoreUse, Uses, is_guest_path};
 use orbweave_wasm::{
     Config, Container, Containers, FileSpace, Files, HttpBody, HttpClient, HttpFailure, LookupError, Mounts,
     Network, Providers, SocketPlace, Store, Stores, Timeouts,
@@ -169,7 +169,10 @@ impl NodeProviders {
     /// Grants this to a job, for as long as the providers are held. Whoever has the same name later begins
     /// without anything of it.
     pub fn grant_job(&self, job: &str, uses: &Uses) -> Providers {
-        self.workload(format!("job/{job}"), uses).providers(self.0.files.as_ref())
+        let mut uses = uses.clone();
+        // Jobs have no stores in the mesh, and no namespace check has been made for them.
+        uses.retain_shared(|_| false);
+        self.workload(format!("job/{job}"), &uses).providers(self.0.files.as_ref())
     }
 
     fn workload(&self, name: String, uses: &Uses) -> Arc<Workload> {
@@ -222,7 +225,11 @@ impl NodeProviders {
     fn granted(&self, lasting: &Lasting, uses: &Uses) -> Granted {
         let (Shared { tls, secrets, blobs, mesh, peers, .. }, Lasting { exit, total, .. }) =
             (&*self.0, lasting);
-        let open = |name: &str, StoreUse { url, secret, .. }: &StoreUse| -> Option<Arc<dyn Store>> {
+        let open = |name: &str, used: &StoreUse| -> Option<Arc<dyn Store>> {
+            if let Some(shared) = used.shared() {
+                return mesh.as_ref()?.open(shared.owner().as_str(), SHARED_STORE);
+            }
+            let StoreUse { url, secret, .. } = used;
             let Some(url) = url else { return Some(Arc::new(Memory::new(total))) };
             if url == MESH {
                 return mesh.as_ref()?.open(&exit.workload, name);

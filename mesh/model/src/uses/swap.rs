@@ -102,6 +102,15 @@ impl Uses {
         Self { stores, containers, replaced, ..Self::default() }
     }
 
+    /// The part that outlives a deleted workload: its swaps, and its stores and containers in the mesh.
+    #[doc(hidden)]
+    pub fn into_kept(self) -> Self {
+        let mut kept = self.clone().into_swaps();
+        kept.stores.extend(self.stores.into_iter().filter(|(_, store)| store.is_of_mesh()));
+        kept.containers.extend(self.containers.into_iter().filter(|(_, container)| container.mesh.is_some()));
+        kept
+    }
+
     /// What a container of the mesh may hold, also for requests that opened it before a swap.
     pub fn mesh_container_bytes(&self, name: &str) -> Option<u64> {
         [&self.containers, &self.replaced.containers]

@@ -2,7 +2,7 @@
 
 use crate::failure::Failure;
 use orbweave_input::manifest::{ContainerSource, NO_SECRET_NAME, StoreSource, parse_yaml};
-use orbweave_model::uses::{ContainerUse, StoreUse, Uses, is_plain_name};
+use orbweave_model::uses::{ContainerUse, SharedName, StoreUse, Uses, is_plain_name};
 use serde::de::DeserializeOwned;
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -44,12 +44,15 @@ impl Target {
             "keyvalue" => {
                 let mut store = parse::<StoreSource>(&source)?.as_agreed();
                 store.secret = login(store.url.is_some() && !store.is_of_mesh(), store.secret)?;
-                Ok(Self::Store(one_of(&uses.stores, kind, name)?, store))
+                let name = one_of(&uses.stores, kind, name)?;
+                not_shared(kind, &name, uses.stores[&name].shared())?;
+                Ok(Self::Store(name, store))
             }
             "blobstore" => {
                 let mut container = parse::<ContainerSource>(&source)?.as_agreed();
                 container.secret = login(container.s3.is_some(), container.secret)?;
                 let name = one_of(&uses.containers, kind, name)?;
+                not_shared(kind, &name, uses.containers[&name].shared())?;
                 if container.folder.is_some() && uses.replaced.containers.get(&name) != Some(&container) {
                     return Err(Failure::new("a folder decides on which nodes a workload runs")
                         .fix("name it in the manifest, and deploy that"));
@@ -59,6 +62,15 @@ impl Target {
             _ => Err(unknown()),
         }
     }
+}
+
+/// A swap coordinates the replicas of one workload, and other users of a shared store would continue to write.
+fn not_shared(kind: &str, name: &str, shared: Option<SharedName>) -> Result<(), Failure> {
+    let Some(shared) = shared else { return Ok(()) };
+    Err(Failure::new(format!(
+        "{kind}.{name} is {shared}, and the provider of a shared store cannot be swapped"
+    ))
+    .fix("change the manifests that use it, and deploy them"))
 }
 
 fn parse<T: DeserializeOwned>(source: &str) -> Result<T, Failure> {

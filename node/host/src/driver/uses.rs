@@ -2,7 +2,7 @@
 
 use crate::api::uses::{ContainerView, FileView, StoreView, UsesView};
 use orbweave_core::Node;
-use orbweave_model::uses::{ContainerUse, Destination, HAS_FILES, HAS_FOLDER, PROVIDES};
+use orbweave_model::uses::{ContainerUse, Destination, HAS_FILES, HAS_FOLDER, HAS_SHARED_STORES, PROVIDES};
 use orbweave_model::{Label, Labels, WorkloadName, limit};
 
 /// The labels of this node, and those by which others know that it provides, whether guests have files there, and which
@@ -10,13 +10,15 @@ use orbweave_model::{Label, Labels, WorkloadName, limit};
 pub fn announced<'f>(labels: &Labels, has_files: bool, folders: impl Iterator<Item = &'f String>) -> Labels {
     let room = limit::LABELS_MAX.saturating_sub(labels.len());
     let provides = std::iter::once(PROVIDES.to_owned()).chain(has_files.then(|| HAS_FILES.to_owned()));
-    let provides = provides.chain(folders.map(|name| format!("{HAS_FOLDER}{name}"))).take(room);
+    let provides = provides.chain(folders.map(|name| format!("{HAS_FOLDER}{name}")));
+    let provides = provides.chain([HAS_SHARED_STORES.to_owned()]).take(room);
     labels.iter().map(label).chain(provides.map(|key| label((&key, "1")))).collect()
 }
 
 /// The labels that somebody gave a node.
 pub fn shown(labels: &Labels) -> Labels {
-    let is_given = |key: &str| ![PROVIDES, HAS_FILES].contains(&key) && !key.starts_with(HAS_FOLDER);
+    let is_given =
+        |key: &str| ![PROVIDES, HAS_FILES, HAS_SHARED_STORES].contains(&key) && !key.starts_with(HAS_FOLDER);
     labels.iter().filter(|(key, _)| is_given(key)).map(label).collect()
 }
 

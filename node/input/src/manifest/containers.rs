@@ -1,13 +1,14 @@
 //! Containers of objects: `uses.blobstore` of a manifest.
 
 use super::quantity::Memory;
+use super::sharing;
 use super::uses::{NAME_PATTERN, address, no_name, secret};
 use orbweave_core::object::{CONTAINER_BYTES, CONTAINER_BYTES_MAX};
 use orbweave_model::BucketUrl;
 use orbweave_model::uses::{CONTAINERS_MAX, ContainerUse, is_plain_name};
-use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
+use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::Deserialize;
-use serde::de::{Deserializer, Error, MapAccess, Visitor};
+use serde::de::{Deserializer, Error, IgnoredAny, MapAccess, Visitor};
 use std::collections::BTreeMap;
 use std::fmt;
 
@@ -60,12 +61,7 @@ pub struct Bucket {
 }
 
 fn mesh_schema(_: &mut SchemaGenerator) -> Schema {
-    json_schema!({ "anyOf": [{ "const": "mesh" }, {
-        "type": "object",
-        "properties": { "mesh": { "type": "string" } },
-        "required": ["mesh"],
-        "additionalProperties": false
-    }] })
+    sharing::mesh_schema(false)
 }
 
 impl ContainerSource {
@@ -93,7 +89,7 @@ impl ContainerSource {
 
 /// All fields that a source may have.
 #[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
 struct Fields {
     #[serde(default, deserialize_with = "mesh")]
     mesh: Option<Memory>,
@@ -105,6 +101,9 @@ struct Fields {
     region: Option<String>,
     #[serde(default, deserialize_with = "secret")]
     secret: Option<String>,
+    // Listed for error messages: see `sharing`.
+    shared: Option<IgnoredAny>,
+    across_zones: Option<IgnoredAny>,
 }
 
 impl<'de> Deserialize<'de> for ContainerSource {
@@ -128,14 +127,17 @@ impl<'de> Deserialize<'de> for ContainerSource {
 
             fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<ContainerSource, A::Error> {
                 let fields = Fields::deserialize(serde::de::value::MapAccessDeserializer::new(map))?;
+                if fields.shared.is_some() || fields.across_zones.is_some() {
+                    return Err(A::Error::custom(sharing::ONLY_FOR_SERVICES));
+                }
                 match fields {
-                    Fields { mesh: Some(size), folder: None, s3: None, region: None, secret: None } => {
-                        Ok(ContainerSource::Mesh(size))
-                    }
-                    Fields { mesh: None, folder: Some(folder), s3: None, region: None, secret: None } => {
-                        Ok(ContainerSource::Folder(Folder { folder }))
-                    }
-                    Fields { mesh: None, folder: None, s3: Some(s3), region, secret } => {
+                    Fields {
+                        mesh: Some(size), folder: None, s3: None, region: None, secret: None, ..
+                    } => Ok(ContainerSource::Mesh(size)),
+                    Fields {
+                        mesh: None, folder: Some(folder), s3: None, region: None, secret: None, ..
+                    } => Ok(ContainerSource::Folder(Folder { folder })),
+                    Fields { mesh: None, folder: None, s3: Some(s3), region, secret, .. } => {
                         Ok(ContainerSource::Bucket(Bucket { s3, region, secret }))
                     }
                     _ => Err(A::Error::custom(SHAPE)),

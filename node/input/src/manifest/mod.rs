@@ -24,6 +24,7 @@ mod remarks;
 mod replicas;
 mod schema;
 mod secrets;
+mod sharing;
 mod text;
 mod toml_tree;
 mod tree;
@@ -43,11 +44,14 @@ pub use messages::Messages;
 pub use replicas::{EACH_NODE, Replicas};
 pub use schema::{SchemaOf, schema_text};
 pub use secrets::NO_SECRET_NAME;
+#[doc(hidden)]
+pub use sharing::SharedUse;
 pub use text::decode;
 pub use types::Manifest;
 pub use uses::{StoreServer, StoreSource, Uses};
 
 use crate::component::source;
+use orbweave_core::workload::WorkloadOptions;
 use orbweave_model::WorkloadName;
 use serde::Deserialize;
 use std::io::Read;
@@ -62,6 +66,7 @@ pub struct ManifestFile {
     /// The application that it is part of, where the file describes one.
     pub application: Option<WorkloadName>,
     folder: PathBuf,
+    sharing: sharing::Sharing,
 }
 
 /// A file's kind, whatever else it says.
@@ -90,7 +95,7 @@ pub fn read_jobs_with(
     path: &Path,
     environment: Option<&Environment<'_>>,
 ) -> Result<(jobs::Jobs, PathBuf, Vec<ManifestError>), ManifestError> {
-    let (jobs, remarks) = read_manifest(path, environment, jobs_of)?;
+    let (jobs, remarks) = read_manifest(path, environment, |tree| jobs_of(tree))?;
     Ok((jobs, folder_of(path), remarks))
 }
 
@@ -123,10 +128,23 @@ impl ManifestFile {
         path: &Path,
         environment: Option<&Environment<'_>>,
     ) -> Result<(Vec<Self>, Vec<ManifestError>), ManifestError> {
-        let ((application, manifests), remarks) = read_manifest(path, environment, workloads_of)?;
-        let folder = folder_of(path);
-        let file = |manifest| Self { manifest, application: application.clone(), folder: folder.clone() };
-        Ok((manifests.into_iter().map(file).collect(), remarks))
+        let (mut files, remarks) = read_manifest(path, environment, workloads_of)?;
+        files.iter_mut().for_each(|file| file.folder = folder_of(path));
+        Ok((files, remarks))
+    }
+
+    /// [`Manifest::options`] with the file's `acrossZones`.
+    #[doc(hidden)]
+    pub fn options(&self) -> WorkloadOptions {
+        let mut options = self.manifest.options();
+        options.across_zones = self.sharing.across_zones.then_some(true);
+        options
+    }
+
+    /// The shared stores that it uses.
+    #[doc(hidden)]
+    pub fn shared(&self) -> &[SharedUse] {
+        &self.sharing.shared
     }
 
     /// The component's file, or its image in a registry.
@@ -145,17 +163,25 @@ impl ManifestFile {
     }
 }
 
-/// The services of a manifest, and the application that they are.
-fn workloads_of(tree: &Node) -> Result<(Option<WorkloadName>, Vec<Manifest>), ManifestError> {
-    match de::from_node::<OfKind>(tree)?.kind {
-        Some(AnyKind::Application) => {}
+/// The services of a manifest, with paths relative to the current folder.
+fn workloads_of(tree: &mut Node) -> Result<Vec<ManifestFile>, ManifestError> {
+    let kind = de::from_node::<OfKind>(tree)?.kind;
+    let taken = sharing::take(tree, kind == Some(AnyKind::Application));
+    let (application, manifests) = match kind {
+        Some(AnyKind::Application) => {
+            let application: Application = de::from_node(tree)?;
+            (Some(application.metadata.name.clone()), application.services()?)
+        }
         Some(AnyKind::Jobs) => {
             return Err(ManifestError::new("these are jobs").help("hand them in with `orbweave job run -f`"));
         }
-        Some(AnyKind::Service) | None => return Ok((None, vec![de::from_node(tree)?])),
-    }
-    let application: Application = de::from_node(tree)?;
-    Ok((Some(application.metadata.name.clone()), application.services()?))
+        Some(AnyKind::Service) | None => (None, vec![de::from_node(tree)?]),
+    };
+    let file = |mut manifest| {
+        let sharing = sharing::apply(&taken, application.as_ref(), &mut manifest)?;
+        Ok(ManifestFile { manifest, application: application.clone(), folder: PathBuf::new(), sharing })
+    };
+    manifests.into_iter().map(file).collect()
 }
 
 /// The jobs of a manifest.
@@ -184,17 +210,17 @@ fn document(text: &str) -> Result<Node, ManifestError> {
 fn read_manifest<T>(
     path: &Path,
     environment: Option<&Environment<'_>>,
-    read: fn(&Node) -> Result<T, ManifestError>,
+    read: fn(&mut Node) -> Result<T, ManifestError>,
 ) -> Result<(T, Vec<ManifestError>), ManifestError> {
     let parse = |text: &str| -> Result<(T, Vec<ManifestError>), ManifestError> {
         let mut tree = document(text)?;
         match environment {
             Some(environment) => {
                 expand::expand(&mut tree, environment)?;
-                Ok((read(&tree)?, remarks::upon(&tree, false)))
+                Ok((read(&mut tree)?, remarks::upon(&tree, false)))
             }
             None => {
-                let value = read(&tree).map_err(|error| expand::explain(error, &tree))?;
+                let value = read(&mut tree).map_err(|error| expand::explain(error, &tree))?;
                 Ok((value, remarks::upon(&tree, true)))
             }
         }

@@ -39,7 +39,9 @@ fn with(line: &str, instead: &str) -> String {
 
 /// The workloads of a manifest of any kind.
 fn parse_any(text: &str) -> Result<(Option<WorkloadName>, Vec<Manifest>), ManifestError> {
-    workloads_of(&document(text)?)
+    let files = workloads_of(&mut document(text)?)?;
+    let application = files.first().and_then(|file| file.application.clone());
+    Ok((application, files.into_iter().map(|file| file.manifest).collect()))
 }
 
 /// What the mesh agrees on.

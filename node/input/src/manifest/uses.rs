@@ -5,15 +5,17 @@ use super::field::{EnvValue, parsed_list, parsed_option};
 use super::files::{FileSource, files};
 use super::quantity::{Memory, Span};
 use super::secrets::{NO_SECRET_NAME, SecretSource, secrets};
+use super::sharing;
 use orbweave_core::register::STORE_BYTES_MAX;
 use orbweave_model::uses::{
-    CONFIG_MAX, CONTAINERS_MAX, DESTINATIONS_MAX, Destination, FILES_MAX, HAS_FILES, HAS_FOLDER, MESH,
-    PROVIDES, SECRETS_MAX, STORES_MAX, SecretUse, StoreUse, Uses as Agreed, is_plain_name,
+    CONFIG_MAX, CONTAINERS_MAX, DESTINATIONS_MAX, Destination, FILES_MAX, HAS_FILES, HAS_FOLDER,
+    HAS_SHARED_STORES, MESH, PROVIDES, SECRETS_MAX, STORES_MAX, SecretUse, StoreUse, Uses as Agreed,
+    is_plain_name,
 };
 use orbweave_model::{LabelError, NatsUrl, Selector, StoreUrl};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::Deserialize;
-use serde::de::{Deserializer, Error, MapAccess, Visitor};
+use serde::de::{Deserializer, Error, IgnoredAny, MapAccess, Visitor};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
@@ -103,11 +105,16 @@ struct StoreMap {
     nats: Option<String>,
     #[serde(default, deserialize_with = "secret")]
     secret: Option<String>,
+    // Listed for error messages: see `sharing`.
+    shared: Option<IgnoredAny>,
+    across_zones: Option<IgnoredAny>,
 }
 
 impl StoreMap {
     fn source(self) -> Result<StoreSource, String> {
-        let Self { mesh, ttl, redis, nats, secret } = self;
+        let Self { mesh, ttl, redis, nats, secret, shared: None, across_zones: None } = self else {
+            return Err(sharing::ONLY_FOR_SERVICES.to_owned());
+        };
         match (mesh, &redis, &nats) {
             (Some(size), None, None) if size.0 > STORE_BYTES_MAX => {
                 Err(format!("a store of the mesh has at most {}", Memory(STORE_BYTES_MAX)))
@@ -151,12 +158,7 @@ fn memory_schema(_: &mut SchemaGenerator) -> Schema {
 }
 
 fn mesh_schema(_: &mut SchemaGenerator) -> Schema {
-    json_schema!({ "anyOf": [{ "const": "mesh" }, {
-        "type": "object",
-        "properties": { "mesh": { "type": "string" }, "ttl": { "type": "string" } },
-        "required": ["mesh"],
-        "additionalProperties": false
-    }] })
+    sharing::mesh_schema(true)
 }
 
 impl Uses {
@@ -174,6 +176,9 @@ impl Uses {
         }
         if !self.files.is_empty() {
             all.and(HAS_FILES)?;
+        }
+        if self.as_agreed().is_some_and(|uses| !uses.shared().is_empty()) {
+            all.and(HAS_SHARED_STORES)?;
         }
         for folder in self.blobstore.values().filter_map(ContainerSource::folder) {
             all.and(&format!("{HAS_FOLDER}{folder}"))?;

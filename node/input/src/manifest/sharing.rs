@@ -1,0 +1,254 @@
+//! The fields `shared` and `acrossZones` of stores and containers.
+//!
+//! The public types of a manifest have no place for them, so they are taken out of the tree before it is
+//! deserialized, and kept in the [`ManifestFile`](super::ManifestFile).
+
+use super::containers::{Bucket, ContainerSource};
+use super::de;
+use super::error::ManifestError;
+use super::quantity::Memory;
+use super::tree::{Key, Node, Place, Value};
+use super::types::Manifest;
+use super::uses::{StoreServer, StoreSource};
+use orbweave_core::object::CONTAINER_BYTES;
+use orbweave_core::register::STORE_BYTES;
+use orbweave_model::WorkloadName;
+use orbweave_model::uses::SharedName;
+use schemars::{Schema, json_schema};
+
+/// The error for these fields anywhere else.
+pub(super) const ONLY_FOR_SERVICES: &str =
+    "`shared` and `acrossZones` are only allowed in the manifest file of a service or an application";
+
+/// A service's use of a shared store, with the settings that the manifest specifies.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct SharedUse {
+    /// The store.
+    pub name: SharedName,
+    /// Whether it uses the container, and not the key-value store.
+    pub is_container: bool,
+    /// `mesh`
+    pub bytes_max: Option<u64>,
+    /// `ttl`, in milliseconds.
+    pub lifetime_ms: Option<u64>,
+    /// `acrossZones`
+    pub across_zones: Option<bool>,
+}
+
+/// These fields of one service.
+#[derive(Debug, Default)]
+pub(super) struct Sharing {
+    pub shared: Vec<SharedUse>,
+    /// Whether one of its own stores has `acrossZones: true`.
+    pub across_zones: bool,
+}
+
+/// The fields that were taken from one store or container.
+pub(super) struct Taken {
+    /// The component, in an application.
+    part: Option<String>,
+    is_container: bool,
+    key: String,
+    shared: Option<Node>,
+    across_zones: Option<Node>,
+    has_size: bool,
+}
+
+fn entries(node: &mut Node) -> impl Iterator<Item = (&str, &mut Node)> {
+    let entries = if let Value::Map(entries) = &mut node.value { &mut entries[..] } else { &mut [] };
+    entries.iter_mut().map(|(key, node)| (key.name.as_str(), node))
+}
+
+fn child<'a>(node: &'a mut Node, name: &str) -> Option<&'a mut Node> {
+    entries(node).find_map(|(key, node)| (key == name).then_some(node))
+}
+
+/// Takes the fields out of a manifest. Their stores remain as ordinary stores of the mesh.
+pub(super) fn take(tree: &mut Node, is_application: bool) -> Vec<Taken> {
+    let Some(spec) = child(tree, "spec") else { return Vec::new() };
+    if !is_application {
+        return take_of_service(spec, None);
+    }
+    let parts = child(spec, "components").into_iter().flat_map(entries);
+    parts.flat_map(|(part, spec)| take_of_service(spec, Some(part))).collect()
+}
+
+fn take_of_service(spec: &mut Node, part: Option<&str>) -> Vec<Taken> {
+    let mut taken = Vec::new();
+    for (kind, stores) in child(spec, "uses").into_iter().flat_map(entries) {
+        let (is_container, default_size) = match kind {
+            "keyvalue" => (false, STORE_BYTES),
+            "blobstore" => (true, CONTAINER_BYTES),
+            _ => continue,
+        };
+        for (key, store) in entries(stores) {
+            let (shared, across_zones) = (store.take("shared"), store.take("acrossZones"));
+            if shared.is_none() && across_zones.is_none() {
+                continue;
+            }
+            let (place, has_size) = (store.place, store.get("mesh").is_some());
+            if let (false, Value::Map(fields)) = (has_size, &mut store.value) {
+                let value = Value::Scalar(Memory(default_size).to_string(), true);
+                fields.push((
+                    Key { place, name: "mesh".to_owned(), stray: None },
+                    Node { place, value, stray: None },
+                ));
+            }
+            let (part, key) = (part.map(str::to_owned), key.to_owned());
+            taken.push(Taken { part, is_container, key, shared, across_zones, has_size });
+        }
+    }
+    taken
+}
+
+/// Validates the fields of one service, and replaces its shared stores with references.
+pub(super) fn apply(
+    taken: &[Taken],
+    application: Option<&WorkloadName>,
+    manifest: &mut Manifest,
+) -> Result<Sharing, ManifestError> {
+    let mut sharing = Sharing::default();
+    let part = application.and_then(|application| {
+        manifest.metadata.name.as_str().strip_prefix(&format!("{application}-")).map(str::to_owned)
+    });
+    for taken in taken.iter().filter(|taken| taken.part == part) {
+        let across_zones = taken.across_zones.as_ref().map(|node| {
+            de::from_node::<bool>(node).map_err(|error| taken.locate(error, "acrossZones", node.place))
+        });
+        let across_zones = across_zones.transpose()?;
+        let Some(node) = &taken.shared else {
+            sharing.across_zones |= across_zones == Some(true);
+            continue;
+        };
+        let name = shared_name(node, &taken.key, application, manifest)
+            .map_err(|error| taken.locate(error.of_value(node), "shared", node.place))?;
+        let (uses, key, address) = (&mut manifest.spec.uses, taken.key.clone(), name.to_string());
+        let (size, lifetime_ms) = if taken.is_container {
+            let reference = ContainerSource::Bucket(Bucket { s3: address, region: None, secret: None });
+            (uses.blobstore.insert(key, reference).and_then(|stated| stated.as_agreed().mesh), None)
+        } else {
+            let reference =
+                StoreSource::Server(StoreServer { redis: Some(address), nats: None, secret: None });
+            let stated =
+                uses.keyvalue.insert(key, reference).map(|stated| stated.as_agreed()).unwrap_or_default();
+            (stated.bytes_max, stated.lifetime_ms)
+        };
+        let (is_container, bytes_max) = (taken.is_container, size.filter(|_| taken.has_size));
+        sharing.shared.push(SharedUse { name, is_container, bytes_max, lifetime_ms, across_zones });
+    }
+    Ok(sharing)
+}
+
+fn shared_name(
+    node: &Node,
+    key: &str,
+    application: Option<&WorkloadName>,
+    manifest: &Manifest,
+) -> Result<SharedName, ManifestError> {
+    let name = match (de::from_node::<bool>(node), application) {
+        (Ok(true), Some(application)) => format!("{application}-{key}"),
+        (Ok(true), None) => {
+            return Err(ManifestError::new(
+                "`true` shares a store within an application, and this is a service",
+            )
+            .help("give the store a name, as in `shared: orders`"));
+        }
+        (Ok(false), _) => {
+            return Err(ManifestError::new("must be a name or `true`")
+                .help("for a private store, write `mesh` and remove `shared`"));
+        }
+        (Err(_), _) => de::from_node::<String>(node)?,
+    };
+    SharedName::new(&manifest.metadata.namespace, &name)
+        .map_err(|error| ManifestError::new(error.to_string()))
+}
+
+impl Taken {
+    fn locate(&self, error: ManifestError, field: &str, place: Place) -> ManifestError {
+        let part = self.part.as_ref().map(|part| format!("components.{part}.")).unwrap_or_default();
+        let kind = if self.is_container { "blobstore" } else { "keyvalue" };
+        error.within(&format!("spec.{part}uses.{kind}.{}.{field}", self.key), place)
+    }
+}
+
+/// The schema of a store or container in the mesh.
+pub(super) fn mesh_schema(has_ttl: bool) -> Schema {
+    let mut properties = serde_json::json!({
+        "mesh": { "type": "string", "description": "The size limit, such as `256Mi`." },
+        "shared": {
+            "description": "The name under which workloads of the namespace share it; in an application, `true` \
+                            shares it among the components.",
+            "anyOf": [{ "const": true }, { "type": "string", "pattern": "^[a-z0-9]+(-[a-z0-9]+)*$" }]
+        },
+        "acrossZones": { "type": "boolean", "description": "Keeps the copies in different zones." }
+    });
+    if has_ttl {
+        properties["ttl"] = serde_json::json!({ "type": "string" });
+    }
+    json_schema!({ "anyOf": [{ "const": "mesh" }, {
+        "type": "object",
+        "properties": properties,
+        "anyOf": [{ "required": ["mesh"] }, { "required": ["shared"] }, { "required": ["acrossZones"] }],
+        "additionalProperties": false
+    }] })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::{ManifestFile, document, workloads_of};
+    use orbweave_model::NodeId;
+    use orbweave_model::uses::HAS_SHARED_STORES;
+
+    fn read(kind: &str, spec: &str) -> Result<Vec<ManifestFile>, String> {
+        let head = "apiVersion: orbweave.dev/v1alpha1\nmetadata: { name: shop, namespace: team }";
+        let mut tree = document(&format!("{head}\nkind: {kind}\nspec: {spec}\n")).unwrap();
+        workloads_of(&mut tree).map_err(|error| error.to_string())
+    }
+
+    fn service(uses: &str) -> String {
+        format!("{{ component: a.wasm, version: '1', uses: {{ {uses} }} }}")
+    }
+
+    #[test]
+    fn a_shared_store_becomes_a_reference_that_requires_a_new_node() {
+        let api =
+            service("keyvalue: { a: { shared: true, ttl: 1h } }, blobstore: { b: { shared: x, mesh: 2Gi } }");
+        let worker = service("keyvalue: { a: { acrossZones: true } }");
+        let files =
+            read("Application", &format!("{{ components: {{ api: {api}, worker: {worker} }} }}")).unwrap();
+        let stated = files[0].shared().iter();
+        let stated: Vec<_> =
+            stated.map(|used| (used.name.to_string(), used.bytes_max, used.lifetime_ms)).collect();
+        let expected = [
+            ("shared:shop-a.team".into(), None, Some(3_600_000)),
+            ("shared:x.team".into(), Some(2 << 30), None),
+        ];
+        assert_eq!(stated, expected);
+        let found = |file: &ManifestFile| {
+            let (options, spec) = (file.options(), file.manifest.workload(1, Vec::new(), NodeId([1; 32])));
+            let (uses, needs_label) =
+                (options.uses.unwrap(), spec.requires.to_string().contains(HAS_SHARED_STORES));
+            (uses.shared().len(), uses.needs_voters(), needs_label, options.across_zones)
+        };
+        assert_eq!(found(&files[0]), (2, false, true, None));
+        assert_eq!(found(&files[1]), (0, true, false, Some(true)));
+    }
+
+    #[test]
+    fn errors_name_the_field_and_the_fix() {
+        for (store, expected) in [
+            ("{ shared: true }", "spec.uses.keyvalue.s.shared: `true` shares a store within an application"),
+            ("{ shared: false }", "remove `shared`"),
+            ("{ shared: orders.other }", "not a valid name"),
+            ("{ shared: [a] }", "spec.uses.keyvalue.s.shared: must be"),
+            ("{ share: orders }", "`shared`"),
+            ("{ shared: a, mesh: 2Gi }", "at most 1Gi"),
+            ("{ shared: a, redis: \"redis://c\" }", "in one place"),
+            ("{ acrossZones: 3 }", "spec.uses.keyvalue.s.acrossZones: must be true or false"),
+        ] {
+            let error = read("Service", &service(&format!("keyvalue: {{ s: {store} }}"))).unwrap_err();
+            assert!(error.contains(expected), "{store}: {error}");
+        }
+    }
+}
