@@ -45,6 +45,17 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
     ),
     ("orbweave-ingress", &["orbweave-model", "orbweave-scheduler", "orbweave-net", "orbweave-wasm"]),
     (
+        "orbweave-store",
+        &[
+            "orbweave-model",
+            "orbweave-core",
+            "orbweave-net",
+            "orbweave-wasm",
+            "orbweave-providers",
+            "orbweave-ingress",
+        ],
+    ),
+    (
         "orbweave-host",
         &[
             "orbweave-model",
@@ -58,6 +69,7 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
             "orbweave-providers",
             "orbweave-input",
             "orbweave-ingress",
+            "orbweave-store",
         ],
     ),
     (
@@ -74,6 +86,7 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
             "orbweave-wasm",
             "orbweave-input",
             "orbweave-ingress",
+            "orbweave-store",
             "orbweave-host",
         ],
     ),

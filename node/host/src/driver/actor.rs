@@ -14,13 +14,14 @@ use super::storage::{Progress, Refusal, Writer};
 use super::streams::SyncStreams;
 use super::view;
 use bytes::Bytes;
+use orbweave_core::durability::{FetchOutcome, ObjectFetch, StoreError, StoreEvent};
 use orbweave_core::event::{Event, EventKind};
 use orbweave_core::io::{BatchId, CommandId, Output, SyncId};
 use orbweave_core::messages::{MessageOutput, Publication};
-use orbweave_core::register::{StoreOutcome, StoreRequest};
+use orbweave_core::register::StoreOutcome;
 use orbweave_core::report::StoreVersion;
 use orbweave_core::vault::{Operation, Outcome};
-use orbweave_core::{ExecutorEvent, Input, Node, StoreOutput};
+use orbweave_core::{ExecutorEvent, Input, Node};
 use orbweave_model::uses::Uses;
 use orbweave_model::{NodeId, Now, Wall, WorkloadName};
 use orbweave_net::{NetEvent, PeerAddress, StreamKind};
@@ -53,7 +54,9 @@ pub enum Message {
     /// An instance asks something of the data of its slot, and where the answer goes.
     Data(WorkloadName, u32, Operation, oneshot::Sender<Result<Outcome, String>>),
     /// An instance asks something of a store that replicas share, and where the answer goes.
-    Store(Box<StoreRequest>, oneshot::Sender<Result<StoreOutcome, String>>),
+    Store(Box<orbweave_store::Operation>, oneshot::Sender<Result<StoreOutcome, StoreError>>),
+    /// The result of a [`StoreEvent::FetchObject`].
+    ObjectFetched(u64, FetchOutcome),
     /// An instance publishes a message, and waits for what comes of it.
     Publish(Box<Publication>, Publisher),
     /// This node's addresses changed.
@@ -89,7 +92,7 @@ pub struct Actor {
     /// Operations on data that wait for an answer.
     operations: BTreeMap<CommandId, oneshot::Sender<Result<Outcome, String>>>,
     /// The same on stores that replicas share.
-    stores: BTreeMap<CommandId, oneshot::Sender<Result<StoreOutcome, String>>>,
+    stores: BTreeMap<CommandId, oneshot::Sender<Result<StoreOutcome, StoreError>>>,
     /// Messages that are not durable yet.
     publishers: BTreeMap<CommandId, Publisher>,
     messages: Messages,
@@ -230,12 +233,17 @@ impl Actor {
                 self.operations.insert(id, answer);
                 self.input(Input::Vault { id, workload, slot, operation });
             }
-            Message::Store(request, answer) => {
+            Message::Store(operation, answer) => {
                 self.command_count += 1;
                 let id = CommandId(self.command_count);
                 self.stores.insert(id, answer);
-                self.input(Input::Store { id, request });
+                let orbweave_store::Operation { request, holders } = *operation;
+                match holders {
+                    Some(holders) => self.node.finish_upload(self.now(), id, request, holders),
+                    None => self.input(Input::Store { id, request: Box::new(request) }),
+                }
             }
+            Message::ObjectFetched(id, outcome) => self.node.object_fetched(self.now(), id, outcome),
             Message::Publish(publication, publisher) => {
                 self.command_count += 1;
                 let id = CommandId(self.command_count);
@@ -322,6 +330,14 @@ impl Actor {
         });
     }
 
+    fn fetch_object(&self, fetch: ObjectFetch) {
+        let handle = self.handle.clone();
+        tokio::spawn(async move {
+            let (id, outcome) = (fetch.id, handle.stores().fetch(fetch).await);
+            let _ = handle.inbox().send(Message::ObjectFetched(id, outcome)).await;
+        });
+    }
+
     fn measure(&mut self) {
         introduce_members(&self.node, self.handle.net());
         for peer in self.handle.net().peers() {
@@ -339,9 +355,9 @@ impl Actor {
             let is_deleted = self.node.workload(&workload).is_some_and(|report| report.spec.deleted);
             is_deleted && self.handle.local_service(&workload).is_some()
         };
-        match self.node.uses_of(&workload) {
+        match self.node.granted_uses(&workload) {
             None if ends() => self.handle.providers().uses(name),
-            uses => uses.map(|uses| Uses::clone(uses)),
+            uses => uses,
         }
     }
 
@@ -395,7 +411,7 @@ impl Actor {
                 Output::Fetch { hash, size, providers } => self.executor.fetch(hash, size, providers),
                 Output::Prepare { release } => self.executor.prepare(release),
                 Output::Start(start) => {
-                    let uses = self.node.uses_of(&start.workload).cloned().unwrap_or_default();
+                    let uses = Arc::new(self.node.granted_uses(&start.workload).unwrap_or_default());
                     self.executor.start(*start, uses);
                 }
                 Output::Stop { instance } => {
@@ -424,11 +440,14 @@ impl Actor {
                 _ => {}
             }
         }
-        while let Some(output) = self.node.poll_store_output() {
-            if let StoreOutput::Answered { id, result } = output
-                && let Some(answer) = self.stores.remove(&id)
-            {
-                let _ = answer.send(result);
+        while let Some(event) = self.node.poll_store_event() {
+            match event {
+                StoreEvent::Completed { id, result } => {
+                    if let Some(answer) = self.stores.remove(&id) {
+                        let _ = answer.send(result);
+                    }
+                }
+                StoreEvent::FetchObject(fetch) => self.fetch_object(*fetch),
             }
         }
         if std::mem::take(&mut self.routes_changed) {

@@ -9,7 +9,6 @@ use super::gate::NodeGate;
 use super::history::History;
 use super::journal::Journal;
 use super::network::Network;
-use super::objects::Files;
 use super::secrets::Keyring;
 use super::view;
 use crate::api::event::{Event, EventKind};
@@ -22,6 +21,7 @@ use orbweave_ingress::{RouteTable, Traffic, TrafficEvent};
 use orbweave_model::{InstanceId, MeshId, NodeId, Wall, WorkloadName};
 use orbweave_net::Net;
 use orbweave_providers::NodeProviders;
+use orbweave_store::{Driver, Files};
 use orbweave_wasm::Service;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -60,8 +60,8 @@ pub struct Parts {
     pub started: Instant,
     /// Draws replicas.
     pub seed: u64,
-    /// The bytes of objects that it has.
-    pub objects: Arc<Files>,
+    /// Its stores and containers.
+    pub stores: Driver,
     /// Its secrets.
     pub keyring: Keyring,
     /// What its guests use.
@@ -144,7 +144,11 @@ impl NodeHandle {
 
     /// The bytes of objects that it has.
     pub fn objects(&self) -> &Arc<Files> {
-        &self.0.parts.objects
+        self.stores().files()
+    }
+
+    pub(super) fn stores(&self) -> &Driver {
+        &self.0.parts.stores
     }
 
     pub(super) fn keyring(&self) -> &Keyring {

@@ -70,13 +70,14 @@ use orbweave_model::{Now, Wall};
 use orbweave_net::{Net, NetConfig, NetError};
 use orbweave_providers::NodeProviders;
 use orbweave_state::membership::Timing;
+use orbweave_store::{Driver, Files};
 use orbweave_trust::{Genesis, GenesisError, Strict};
 use orbweave_wasm::{FileSpace, RuntimeError};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use storage::{StoreFile, Writer};
-use stores::SharedStores;
+use stores::StoreHost;
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
@@ -181,7 +182,7 @@ pub fn serve_admin(
 }
 
 async fn run_node(
-    Setup { links, compile, policy, folders, scratch_bytes, network }: Setup,
+    Setup { links, compile, policy, folders, scratch_bytes, network, replace_after, reclaim_after: _ }: Setup,
     dir: StateDir,
     options: UpOptions,
     ready: oneshot::Sender<NodeHandle>,
@@ -199,12 +200,9 @@ async fn run_node(
     let has_files = scratch_bytes != Some(0);
     provide.files = has_files.then(|| FileSpace::new(dir.files(), scratch_bytes.unwrap_or(u64::MAX)));
     let (inbox, messages) = mpsc::channel(INBOX);
-    let shared = SharedStores::new(inbox.clone());
-    provide.mesh = Some(Arc::new(shared.clone()));
-    provide.peers = Some(Arc::new(shared.clone()));
+    provide.peers = Some(Arc::new(StoreHost(inbox.clone())));
     let keyring = secrets::Keyring::open(dir.clone(), key_again(&key));
     provide.sealed = Some(Arc::new(keyring.clone()));
-    let providers = NodeProviders::new(provide);
     let front = Front {
         http: listen(options.http())?,
         https: match options.https() {
@@ -236,6 +234,9 @@ async fn run_node(
         check: Arc::new(Strict),
     };
     let mut node = Node::new(config, restored, now)?;
+    if let Some(delay) = replace_after {
+        node.set_replace_after(delay);
+    }
 
     let gate = NodeGate::new(dir.clone(), mesh, genesis, certificate, node.authority().clone());
     let net_config = NetConfig {
@@ -259,6 +260,10 @@ async fn run_node(
         now,
         network::record_entries(&network.options.advertise, network.options.fallback_port, &advertised),
     );
+    let files = Files::open(dir.objects(), disk::room_for);
+    let stores = Driver::new(StoreHost(inbox.clone()), key.node_id(), net.clone(), files);
+    provide.mesh = Some(Arc::new(stores.clone()));
+    let providers = NodeProviders::new(provide);
     let mesh_name = document.name.clone();
     let handle = NodeHandle::new(Parts {
         id: key.node_id(),
@@ -276,11 +281,10 @@ async fn run_node(
         gate: gate.clone(),
         started,
         seed: u64::from_le_bytes(random_bytes().map_err(DriverError::Random)?),
-        objects: objects::Files::open(dir.objects()),
+        stores: stores.clone(),
         keyring,
         providers,
     });
-    shared.begin(handle.clone());
     gate.serve_streams_for(handle.clone());
     let mesh_address = options.mesh();
     // A peer that is known only by name is dialled once the name is resolved.
@@ -294,7 +298,7 @@ async fn run_node(
     let port_mapping = network::start(&handle, mesh_address);
     tokio::spawn(doctor::watch(handle.clone()));
     tokio::spawn(secrets::watch(handle.clone()));
-    tokio::spawn(objects::watch(handle.clone()));
+    tokio::spawn(stores.watch());
     if let Some(links) = links {
         tokio::spawn(links.follow(handle.clone()));
     }

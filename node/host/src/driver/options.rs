@@ -11,6 +11,7 @@ use orbweave_providers::Policy;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
+use std::time::Duration;
 
 /// What the driver is told beside the state directory.
 #[derive(Debug, Clone, PartialEq)]
@@ -61,6 +62,12 @@ pub struct Setup {
     /// Advertised addresses, relaying, the TCP fallback and port mapping.
     #[doc(hidden)]
     pub network: NetworkOptions,
+    /// How long a voter may be dead before this node proposes its replacement. None for the default.
+    #[doc(hidden)]
+    pub replace_after: Option<Duration>,
+    /// How long unreferenced blobs and compiled components stay on disk. None for the default.
+    #[doc(hidden)]
+    pub reclaim_after: Option<Duration>,
 }
 
 impl UpOptions {

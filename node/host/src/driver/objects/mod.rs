@@ -1,22 +1,19 @@
-//! Containers of objects that nodes of the mesh keep. [`orbweave_core::object`] decides; here are the files, what nodes
-//! send one another, and the task that copies and deletes.
-//!
-//! Objects are no blobs of iroh-blobs, which deletes only by a sweep of its own over everything that it has, and whose
-//! index must not end with a disk that is full.
-
-mod container;
-mod download;
-mod files;
-mod index;
-mod serving;
-mod sweep;
-mod upload;
-mod wire;
+//! Admits other nodes' requests for objects. `orbweave-store` serves them.
 
 #[cfg(test)]
 mod tests;
 
-pub use container::MeshContainer;
-pub use files::Files;
-pub use serving::serve;
-pub use sweep::watch;
+use super::NodeHandle;
+use super::shares::Shares;
+use orbweave_model::NodeId;
+use orbweave_net::{RecvStream, SendStream};
+
+/// Concurrent requests of one peer.
+const SERVES_EACH_MAX: usize = 128;
+
+static SHARES: Shares = Shares::new(SERVES_EACH_MAX);
+
+/// Serves a member's request.
+pub async fn serve(handle: NodeHandle, peer: NodeId, send: SendStream, recv: RecvStream) {
+    handle.stores().serve(peer, SHARES.of(peer), send, recv).await;
+}

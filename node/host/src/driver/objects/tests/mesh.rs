@@ -2,8 +2,6 @@
 
 use super::ports;
 use crate::driver::actor::{Message, wall_now};
-use crate::driver::objects::MeshContainer;
-use crate::driver::objects::files::Place;
 use crate::driver::{self, NodeHandle, UpOptions};
 use crate::state_dir::{KeyFile, StateDir};
 use orbweave_core::exclusive::Exclusive;
@@ -14,10 +12,11 @@ use orbweave_model::uses::{ContainerUse, Uses};
 use orbweave_model::{Hash, Hlc, Labels, MeshId, NodeId, Resources, Wall, WorkloadName};
 use orbweave_net::PeerAddress;
 use orbweave_state::record::{Record, RecordKind};
+use orbweave_store::{MeshContainer, Place};
 use orbweave_trust::{Authority, Certificate, Genesis, Grant, ReleaseStatement, Roles, SecretKey, Strict};
 use orbweave_wasm::Container;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 
@@ -162,9 +161,7 @@ impl Mesh {
 
     /// The container as guests on a node use it.
     pub fn container(&self, i: usize) -> Arc<dyn Container> {
-        let handle = OnceLock::from(self.nodes[i].clone());
-        let name = (workload(), "images".to_owned());
-        Arc::new(MeshContainer::new(self.nodes[i].inbox(), &Arc::new(handle), name))
+        Arc::new(MeshContainer::new(self.nodes[i].stores(), workload(), "images".to_owned()))
     }
 
     pub fn place(&self) -> Place {

@@ -6,7 +6,6 @@ mod mesh;
 #[path = "../../../../../tests/mesh/support/ports.rs"]
 mod ports;
 
-use super::sweep::sweep;
 use bytes::Bytes;
 use container::{ALL, chunks, get, is_a_container, names, put};
 use futures::{StreamExt, stream};
@@ -71,7 +70,7 @@ async fn a_full_container_says_so_and_what_was_replaced_goes_from_all_disks() {
     let place = mesh.place();
     until("one object is left", async || {
         for node in &mesh.nodes {
-            sweep(node, &place).await.ok()?;
+            node.stores().sweep(&place).await.ok()?;
         }
         (0..3).all(|i| mesh.files(i).len() == 1).then_some(())
     })
@@ -80,7 +79,7 @@ async fn a_full_container_says_so_and_what_was_replaced_goes_from_all_disks() {
     mesh.specify(None).await;
     until("nothing is left", async || {
         for node in &mesh.nodes {
-            sweep(node, &place).await.ok()?;
+            node.stores().sweep(&place).await.ok()?;
         }
         (0..3).all(|i| mesh.files(i).is_empty()).then_some(())
     })
@@ -99,7 +98,7 @@ async fn what_a_disk_lost_or_changed_is_read_from_others_and_copied_again() {
     for i in 0..3 {
         // Two nodes have it at once, and the third a little later.
         until("the node has the object", async || {
-            sweep(&mesh.nodes[i], &place).await.ok()?;
+            mesh.nodes[i].stores().sweep(&place).await.ok()?;
             (mesh.files(i).len() == 1).then_some(())
         })
         .await;
@@ -115,7 +114,7 @@ async fn what_a_disk_lost_or_changed_is_read_from_others_and_copied_again() {
             None => std::fs::remove_file(&file).unwrap(),
         }
         assert!(get(&mesh.container(1), "a", ALL).await.unwrap() == text);
-        sweep(&mesh.nodes[1], &place).await.unwrap();
+        mesh.nodes[1].stores().sweep(&place).await.unwrap();
         assert!(std::fs::read(&file).unwrap() == original);
     }
     let report = mesh.nodes[1].ask(|node| node.container(&workload(), "images")).await.flatten().unwrap();

@@ -2,10 +2,11 @@
 //! middle, the next one goes on.
 
 use super::files::{Place, Reading, hashes_bytes, is_piece, piece_length};
-use super::wire::{ANSWER_BYTES_MAX, Answer, Ask, Request, STALL, ask};
-use crate::driver::NodeHandle;
+use super::wire::{ANSWER_BYTES_MAX, Answer, Ask, NOT_HERE, Request, STALL, ask};
+use crate::Driver;
 use bytes::Bytes;
 use futures::{StreamExt, stream};
+use orbweave_core::durability::StoreError;
 use orbweave_core::object::{PIECE_BYTES, Version};
 use orbweave_ingress::frame;
 use orbweave_model::{Hash, NodeId};
@@ -22,9 +23,12 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 /// Other nodes that are asked where those that keep the container do not have it, as after a change of voters.
 const OTHERS_MAX: usize = 32;
 
+/// The failure of a node whose copy has another hash.
+const MISMATCH: &str = "it has something else";
+
 /// An object that is being read.
-struct Download {
-    handle: NodeHandle,
+pub struct Download {
+    driver: Driver,
     place: Place,
     version: Version,
     range: Range<u64>,
@@ -32,6 +36,8 @@ struct Download {
     nodes: VecDeque<NodeId>,
     source: Option<Source>,
     failures: Vec<String>,
+    /// The other nodes that responded that they lack it.
+    pub absent_on: Vec<NodeId>,
 }
 
 /// A node that gives it.
@@ -46,42 +52,42 @@ enum From {
     There(RecvStream),
 }
 
-/// The bytes of an object in this range, which it has. An error is that nobody gives its first piece.
-pub async fn read(
-    handle: &NodeHandle,
-    (place, version): (Place, Version),
-    voters: &[NodeId],
-    range: Range<u64>,
-) -> Result<Chunks, String> {
-    let mut download = Download {
-        nodes: in_turn(handle, voters),
-        handle: handle.clone(),
-        place,
-        version,
-        range,
-        source: None,
-        failures: Vec::new(),
-    };
-    let Some(first) = download.next().await? else { return Ok(stream::empty().boxed()) };
-    let rest = stream::try_unfold(download, |mut download| async move {
-        let piece = download.next().await?;
-        Ok(piece.map(|piece| (piece, download)))
-    });
-    Ok(stream::iter([Ok(first)]).chain(rest).boxed())
-}
-
-/// This node first, then those that keep the container by how near they are, then others.
-fn in_turn(handle: &NodeHandle, voters: &[NodeId]) -> VecDeque<NodeId> {
-    let (me, net) = (handle.id(), handle.net());
-    let mut near: Vec<NodeId> = voters.iter().copied().filter(|node| *node != me).collect();
-    near.sort_by_key(|node| net.rtt(*node).unwrap_or(Duration::MAX));
-    let others = net.peers().into_iter().filter(|node| !voters.contains(node)).take(OTHERS_MAX);
-    [me].into_iter().chain(near).chain(others).collect()
-}
-
 impl Download {
+    /// Reads a range of an object: from this node, then from `sources` by their distance, then from other peers.
+    pub fn new(
+        driver: &Driver,
+        (place, version): (Place, Version),
+        sources: &[NodeId],
+        range: Range<u64>,
+    ) -> Self {
+        let (me, net) = (driver.id(), driver.net());
+        let mut near: Vec<NodeId> = sources.iter().copied().filter(|node| *node != me).collect();
+        near.sort_by_key(|node| net.rtt(*node).unwrap_or(Duration::MAX));
+        let others = net.peers().into_iter().filter(|node| !sources.contains(node)).take(OTHERS_MAX);
+        Self {
+            nodes: [me].into_iter().chain(near).chain(others).collect(),
+            driver: driver.clone(),
+            place,
+            version,
+            range,
+            source: None,
+            failures: Vec::new(),
+            absent_on: Vec::new(),
+        }
+    }
+
+    /// The range as a stream. Fails if no node provides its first chunk.
+    pub async fn chunks(mut self) -> Result<Chunks, StoreError> {
+        let first = self.next().await.map_err(StoreError::NotApplied)?;
+        let rest = stream::try_unfold(self, |mut download| async move {
+            let piece = download.next().await?;
+            Ok(piece.map(|piece| (piece, download)))
+        });
+        Ok(stream::iter(first.map(Ok)).chain(rest).boxed())
+    }
+
     /// The next part of the range; none at its end.
-    async fn next(&mut self) -> Result<Option<Bytes>, String> {
+    pub async fn next(&mut self) -> Result<Option<Bytes>, String> {
         if self.range.is_empty() {
             return Ok(None);
         }
@@ -113,22 +119,28 @@ impl Download {
         while let Some(node) = self.nodes.pop_front() {
             match self.ask(node, number..end).await {
                 Ok(source) => return Ok(source),
-                Err(why) => self.failures.push(format!("{}: {why}", node.short())),
+                Err(why) => {
+                    if node != self.driver.id() && [NOT_HERE, MISMATCH].contains(&why.as_str()) {
+                        self.absent_on.push(node);
+                    }
+                    self.failures.push(format!("{}: {why}", node.short()));
+                }
             }
         }
         let why = self.failures.join("; ");
         Err(format!("no node gives the object now: try again in a moment ({why})"))
     }
 
-    async fn ask(&self, node: NodeId, pieces: Range<u64>) -> Result<Source, String> {
+    async fn ask(&mut self, node: NodeId, pieces: Range<u64>) -> Result<Source, String> {
         let (place, upload) = (self.place.clone(), self.version.upload);
-        let (hashes, from) = if node == self.handle.id() {
-            let reading = self.handle.objects().read(place, upload).await?.ok_or("it is not here")?;
+        let (hashes, from) = if node == self.driver.id() {
+            let reading = self.driver.files().read(place, upload).await?.ok_or(NOT_HERE)?;
             (reading.hashes.clone(), From::Here(reading))
         } else {
             let request = Request { place, upload, ask: Ask::Give(pieces.start, pieces.end) };
+            let net = self.driver.net();
             let asking = async {
-                let (_, mut recv) = ask(self.handle.net(), node, &request).await?;
+                let (_, mut recv) = ask(net, node, &request).await?;
                 let answer: Answer =
                     frame::read_head("an answer about an object", &mut recv, ANSWER_BYTES_MAX).await?;
                 std::io::Result::Ok((answer, recv))
@@ -142,7 +154,7 @@ impl Download {
         };
         let is_whole = hashes.len() as u64 == hashes_bytes(self.version.size);
         if !is_whole || Hash::of(&hashes) != self.version.hash {
-            return Err("it has something else".to_owned());
+            return Err(MISMATCH.to_owned());
         }
         Ok(Source { node, hashes, from })
     }

@@ -17,6 +17,8 @@ pub const REQUEST_BYTES_MAX: usize = 4 * 1024;
 pub const ANSWER_BYTES_MAX: usize = hashes_bytes(OBJECT_BYTES_MAX) as usize + 1024;
 /// Who takes or sends nothing for so long is given up.
 pub const STALL: Duration = Duration::from_secs(10);
+/// The failure with which a node reports that it lacks an upload. Released nodes send this text.
+pub const NOT_HERE: &str = "it is not here";
 /// Bytes of objects yield to calls on the same link.
 const PRIORITY: i32 = -1;
 
@@ -77,6 +79,15 @@ pub async fn ask(net: &Net, node: NodeId, request: &Request) -> io::Result<(Send
     send.set_priority(PRIORITY);
     write_head(&mut send, request, REQUEST_BYTES_MAX).await?;
     Ok((send, recv))
+}
+
+/// Whether a node confirms that it has an upload.
+pub async fn has(net: &Net, node: NodeId, place: &Place, upload: UploadId) -> bool {
+    let asking = async {
+        let (_, mut recv) = ask(net, node, &Request { place: place.clone(), upload, ask: Ask::Have }).await?;
+        frame::read_sole_head::<Answer, _>("an answer about an object", &mut recv, ANSWER_BYTES_MAX).await
+    };
+    matches!(timeout(STALL, asking).await, Ok(Ok(Answer { failure: None, .. })))
 }
 
 /// Writes a request or an answer.

@@ -3,7 +3,6 @@
 //! A file begins with the object as it is. Behind it come the hashes of its pieces, then its name and length, and how
 //! long these are. It is put in its place once all of it is on the disk.
 
-use crate::driver::disk::room_for;
 use bytes::Bytes;
 use minicbor::{Decode, Encode};
 use orbweave_core::object::PIECE_BYTES;
@@ -72,25 +71,31 @@ struct Upload {
     bytes: u64,
     /// Since when this node knows that nobody will ask for it any more.
     unnamed: Option<Instant>,
+    /// When it was last written, or reported to the core as present. None before that, since the start.
+    claimed: Option<Instant>,
 }
+
+/// Checks that a folder's disk has space for this many bytes.
+pub type SpaceCheck = fn(&Path, u64) -> Result<(), String>;
 
 /// The files of all containers.
 pub struct Files {
     root: PathBuf,
+    room_for: SpaceCheck,
     held: Mutex<BTreeMap<Place, Held>>,
     /// Whether a container took more than it may hold since this was looked at last.
-    pub is_crowded: AtomicBool,
+    pub(crate) is_crowded: AtomicBool,
 }
 
 impl Files {
     /// Looks what is there. What was not complete is removed.
-    pub fn open(root: PathBuf) -> Arc<Self> {
+    pub fn open(root: PathBuf, room_for: SpaceCheck) -> Arc<Self> {
         let held = Mutex::new(found(&root).unwrap_or_else(|error| {
             // What is missing is copied again.
             tracing::warn!("the objects in {} cannot be read: {error}", root.display());
             BTreeMap::new()
         }));
-        Arc::new(Self { root, held, is_crowded: AtomicBool::new(false) })
+        Arc::new(Self { root, room_for, held, is_crowded: AtomicBool::new(false) })
     }
 
     fn held(&self) -> MutexGuard<'_, BTreeMap<Place, Held>> {
@@ -110,6 +115,13 @@ impl Files {
     /// Whether an upload is here, completely.
     pub fn has(&self, place: &Place, upload: UploadId) -> bool {
         self.held().get(place).is_some_and(|held| held.uploads.contains_key(&upload))
+    }
+
+    /// Whether an upload is here. If so, a sweep that has already started does not remove it.
+    pub(crate) fn claim(&self, place: &Place, upload: UploadId) -> bool {
+        let mut held = self.held();
+        let upload = held.get_mut(place).and_then(|held| held.uploads.get_mut(&upload));
+        upload.map(|upload| upload.claimed = Some(Instant::now())).is_some()
     }
 
     /// For how long this node has known that nobody will ask for an upload any more.
@@ -147,7 +159,8 @@ impl Files {
         }
     }
 
-    async fn begin(
+    /// Starts writing an upload.
+    pub(crate) async fn begin(
         self: &Arc<Self>,
         place: Place,
         (upload, name): (UploadId, String),
@@ -191,26 +204,36 @@ impl Files {
     fn remove_damaged(&self, place: &Place, upload: UploadId, why: &io::Error) {
         let Place { workload, container, .. } = place;
         tracing::warn!("an object of {workload} in {container} is damaged here ({why}), and is copied again");
-        if let Err(error) = self.remove_now(place, upload) {
+        if let Err(error) = self.remove_now(place, upload, Instant::now()) {
             tracing::warn!("it cannot be removed: {error}");
         }
     }
 
-    /// Removes an upload. Whoever reads it reads on.
-    pub async fn remove(self: &Arc<Self>, place: Place, upload: UploadId) -> Result<(), String> {
+    /// Removes an upload unless it was claimed after `since`. Open readers continue.
+    pub(crate) async fn remove_unclaimed(
+        self: &Arc<Self>,
+        place: Place,
+        upload: UploadId,
+        since: Instant,
+    ) -> Result<(), String> {
         let files = Arc::clone(self);
-        run(move || files.remove_now(&place, upload)).await
+        run(move || files.remove_now(&place, upload, since)).await
     }
 
-    fn remove_now(&self, place: &Place, upload: UploadId) -> io::Result<()> {
-        // First here, so that nobody is told of it who then finds nothing.
+    fn remove_now(&self, place: &Place, upload: UploadId, since: Instant) -> io::Result<()> {
+        let path = self.folder(place).join(upload.to_string());
+        // The file is unlinked under the lock, so that a new copy cannot take its place first. It is held open
+        // meanwhile, so that its blocks are freed after the lock is released.
+        let _open = File::open(&path);
         let mut all = self.held();
         if let Some(held) = all.get_mut(place) {
+            if held.uploads.get(&upload).is_some_and(|upload| upload.claimed > Some(since)) {
+                return Ok(());
+            }
             held.bytes -= held.uploads.remove(&upload).map_or(0, |upload| upload.bytes);
         }
         all.retain(|_, held| !held.is_empty());
-        drop(all);
-        match fs::remove_file(self.folder(place).join(upload.to_string())) {
+        match fs::remove_file(&path) {
             Err(error) if error.kind() != NotFound => Err(error),
             _ => Ok(()),
         }
@@ -262,7 +285,7 @@ fn found(root: &Path) -> io::Result<BTreeMap<Place, Held>> {
                 } else if let Ok(upload) = file_name.parse() {
                     let bytes = file.metadata()?.len();
                     held.bytes += bytes;
-                    held.uploads.insert(upload, Upload { bytes, unnamed: None });
+                    held.uploads.insert(upload, Upload { bytes, unnamed: None, claimed: None });
                 }
             }
         }
@@ -312,7 +335,7 @@ impl Drop for Taken {
 }
 
 /// An upload that is being written. Dropped before its end it leaves nothing.
-struct Writing {
+pub struct Writing {
     taken: Taken,
     upload: UploadId,
     name: String,
@@ -325,7 +348,7 @@ struct Writing {
 
 impl Writing {
     /// Writes the next piece. All but the last one have the full length.
-    async fn write(mut self, piece: Bytes) -> Result<Self, String> {
+    pub async fn write(mut self, piece: Bytes) -> Result<Self, String> {
         let length = piece.len() as u64;
         self.size += length;
         let (taken, files) = (self.taken.take(length), &self.taken.files);
@@ -336,7 +359,7 @@ impl Writing {
             return Err("what was replaced or deleted in the container is not cleared away yet: try again in a minute"
                 .to_owned());
         }
-        room_for(&files.root, length)?;
+        (files.room_for)(&files.root, length)?;
         run(move || {
             self.file.write_all(&piece)?;
             self.hashes.extend(Hash::of(&piece).0);
@@ -346,7 +369,7 @@ impl Writing {
     }
 
     /// All is written: puts it in its place, and tells its hash.
-    async fn finish(self) -> Result<Hash, String> {
+    pub async fn finish(self) -> Result<Hash, String> {
         run(move || {
             let Self { taken, upload, name, mut file, size, hashes, .. } = self;
             let (files, place) = (&taken.files, &taken.place);
@@ -360,7 +383,8 @@ impl Writing {
             File::open(&folder)?.sync_all()?;
             let mut all = files.held();
             let held = all.entry(place.clone()).or_default();
-            let before = held.uploads.insert(upload, Upload { bytes, unnamed: None });
+            let before =
+                held.uploads.insert(upload, Upload { bytes, unnamed: None, claimed: Some(Instant::now()) });
             held.bytes = held.bytes + bytes - before.map_or(0, |upload| upload.bytes);
             drop(all);
             Ok(Hash::of(&hashes))
@@ -402,6 +426,11 @@ impl Reading {
         file.read_exact_at(&mut hashes, about.size)?;
         let (files, place) = (Arc::clone(files), place.clone());
         Ok(Self { files, place, upload, file, size: about.size, name: about.name, hashes: hashes.into() })
+    }
+
+    /// The hash that identifies its contents.
+    pub fn hash(&self) -> Hash {
+        Hash::of(&self.hashes)
     }
 
     /// How many pieces it has.

@@ -1,54 +1,55 @@
 //! What other nodes ask of the objects here.
 
 use super::files::Place;
-use super::wire::{ANSWER_BYTES_MAX, Answer, Ask, REQUEST_BYTES_MAX, Request, STALL, write_head};
-use crate::driver::NodeHandle;
-use crate::driver::shares::Shares;
+use super::wire::{ANSWER_BYTES_MAX, Answer, Ask, NOT_HERE, REQUEST_BYTES_MAX, Request, STALL, write_head};
+use crate::Driver;
 use futures::{StreamExt, stream};
+use orbweave_core::Node;
 use orbweave_core::object::UPLOAD_TIME_MAX;
 use orbweave_ingress::frame;
 use orbweave_model::NodeId;
 use orbweave_net::{RecvStream, SendStream};
 use orbweave_wasm::Chunks;
 use std::io;
+use std::sync::Arc;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-/// Requests that are served at once, each with a piece in memory, and those of one peer.
+/// Requests that are served concurrently. Each has a chunk in memory.
 const SERVES_MAX: usize = 512;
-const SERVES_EACH_MAX: usize = 128;
 
 static SERVES: Semaphore = Semaphore::const_new(SERVES_MAX);
-static SHARES: Shares = Shares::new(SERVES_EACH_MAX);
 
-/// Answers a member.
-pub async fn serve(handle: NodeHandle, peer: NodeId, mut send: SendStream, recv: RecvStream) {
-    let served = timeout(UPLOAD_TIME_MAX, answer(&handle, peer, &mut send, recv)).await;
-    if let Err(error) = served.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {
-        tracing::debug!(peer = %peer.short(), %error, "an object was not served");
-        send.reset(0);
+impl Driver {
+    /// Serves a member's request. `share` limits the concurrent requests of that member.
+    pub async fn serve(&self, peer: NodeId, share: Arc<Semaphore>, mut send: SendStream, recv: RecvStream) {
+        let served = timeout(UPLOAD_TIME_MAX, answer(self, share, &mut send, recv)).await;
+        if let Err(error) = served.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {
+            tracing::debug!(peer = %peer.short(), %error, "an object was not served");
+            send.reset(0);
+        }
     }
 }
 
 async fn answer(
-    handle: &NodeHandle,
-    peer: NodeId,
+    driver: &Driver,
+    share: Arc<Semaphore>,
     send: &mut SendStream,
     mut recv: RecvStream,
 ) -> io::Result<()> {
     let asked = frame::read_head("a request for an object", &mut recv, REQUEST_BYTES_MAX);
     let Request { place, upload, ask } = timeout(STALL, asked).await??;
-    let (Ok(_any), Ok(_peer)) = (SERVES.try_acquire(), SHARES.of(peer).try_acquire_owned()) else {
+    let (Ok(_any), Ok(_peer)) = (SERVES.try_acquire(), share.try_acquire_owned()) else {
         return finish(send, &Answer::failure("it is busy with other objects")).await;
     };
-    let files = handle.objects();
+    let files = driver.files();
     match ask {
         Ask::Have => {
-            let missing = (!files.has(&place, upload)).then(|| Answer::failure("it is not here"));
+            let missing = (!files.has(&place, upload)).then(|| Answer::failure(NOT_HERE));
             finish(send, &missing.unwrap_or_default()).await
         }
         Ask::Keep(name) => {
-            let kept = match bytes_max(handle, &place).await {
+            let kept = match bytes_max(driver, &place).await {
                 Some(bytes_max) => files.keep(place, (upload, name), chunks(recv), bytes_max).await,
                 None => Err("this node does not keep the container".to_owned()),
             };
@@ -58,7 +59,7 @@ async fn answer(
         Ask::Give(from, to) => {
             let reading = match files.read(place, upload).await {
                 Ok(Some(reading)) => reading,
-                Ok(None) => return finish(send, &Answer::failure("it is not here")).await,
+                Ok(None) => return finish(send, &Answer::failure(NOT_HERE)).await,
                 Err(why) => return finish(send, &Answer::failure(why)).await,
             };
             let hashes = Some(reading.hashes.to_vec().into());
@@ -78,12 +79,14 @@ async fn finish(send: &mut SendStream, answer: &Answer) -> io::Result<()> {
     send.finish()
 }
 
-/// What a container may hold that this node keeps; none if it does not.
-async fn bytes_max(handle: &NodeHandle, place: &Place) -> Option<u64> {
-    let (workload, container) = (place.workload.clone(), place.container.clone());
-    let report = handle.ask(move |node| node.container(&workload, &container)).await??;
-    let is_here = report.is_kept_here && report.since == Some(place.since);
-    report.bytes_max.filter(|_| is_here)
+/// The limit of a container whose uploads this node accepts. None if it accepts none.
+async fn bytes_max(driver: &Driver, place: &Place) -> Option<u64> {
+    let Place { workload, container, since } = place.clone();
+    let limit = move |node: &Node| {
+        let report = node.container(&workload, &container)?;
+        report.bytes_max.filter(|_| report.since == Some(since) && node.holds_objects(&workload))
+    };
+    driver.ask(limit).await?
 }
 
 /// The body that a peer sends.

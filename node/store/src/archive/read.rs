@@ -1,0 +1,111 @@
+//! Reads the records of a file, and verifies each checksum.
+
+use super::{ArchiveError, Checksum, MAGIC, PAYLOAD_BYTES_MAX, Record, VERSION, checksum, preamble, tag};
+use std::fs::File;
+use std::io::{self, BufReader, ErrorKind, Read};
+use std::os::unix::fs::FileExt;
+use std::sync::Arc;
+
+/// A position between two records. A clone reads independently from the same position.
+pub struct Reader {
+    input: BufReader<Cursor>,
+    /// The start of the next record.
+    offset: u64,
+    previous: Checksum,
+}
+
+struct Cursor {
+    file: Arc<File>,
+    offset: u64,
+}
+
+impl Read for Cursor {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let count = self.file.read_at(buffer, self.offset)?;
+        self.offset += count as u64;
+        Ok(count)
+    }
+}
+
+impl Clone for Reader {
+    fn clone(&self) -> Self {
+        let cursor = Cursor { file: Arc::clone(&self.input.get_ref().file), offset: self.offset };
+        Self { input: BufReader::new(cursor), offset: self.offset, previous: self.previous }
+    }
+}
+
+impl Reader {
+    /// Checks the magic bytes and the version.
+    pub fn open(file: File) -> Result<Self, ArchiveError> {
+        let mut input = BufReader::new(Cursor { file: Arc::new(file), offset: 0 });
+        let (expected, mut found) = (preamble(), Vec::new());
+        input.by_ref().take(expected.len() as u64).read_to_end(&mut found)?;
+        match found.strip_prefix(MAGIC).and_then(|version| version.try_into().ok()).map(u32::from_be_bytes) {
+            Some(VERSION) => {
+                Ok(Self { input, offset: found.len() as u64, previous: blake3::hash(&found).into() })
+            }
+            Some(version) => Err(ArchiveError::Version(version)),
+            None if expected.starts_with(&found) => Err(ArchiveError::Truncated(0)),
+            None => Err(ArchiveError::Foreign),
+        }
+    }
+
+    /// The number of bytes before the next record.
+    pub fn offset(&self) -> u64 {
+        self.offset
+    }
+
+    /// Reads the next record.
+    pub fn read(&mut self) -> Result<Record, ArchiveError> {
+        let offset = self.offset;
+        let damaged = |why| ArchiveError::Damaged { offset, why };
+        let (mut head, mut stated) = ([0; 5], Checksum::default());
+        self.fill(&mut head)?;
+        let [tag, length @ ..] = head;
+        let length = u32::from_be_bytes(length) as usize;
+        if length > PAYLOAD_BYTES_MAX {
+            return Err(damaged("the record is too long"));
+        }
+        let mut payload = vec![0; length];
+        self.fill(&mut payload)?;
+        self.fill(&mut stated)?;
+        if checksum(&self.previous, &head, &[&payload]) != stated {
+            return Err(damaged("the checksum does not match"));
+        }
+        self.offset += (head.len() + length + stated.len()) as u64;
+        self.previous = stated;
+        let record = parse(tag, payload).ok_or(damaged("the record is malformed"))?;
+        if record == Record::End && self.input.read(&mut [0])? > 0 {
+            return Err(ArchiveError::Damaged { offset: self.offset, why: "bytes follow the last record" });
+        }
+        Ok(record)
+    }
+
+    fn fill(&mut self, buffer: &mut [u8]) -> Result<(), ArchiveError> {
+        self.input.read_exact(buffer).map_err(|error| match error.kind() {
+            ErrorKind::UnexpectedEof => ArchiveError::Truncated(self.offset),
+            _ => error.into(),
+        })
+    }
+}
+
+fn parse(tag: u8, payload: Vec<u8>) -> Option<Record> {
+    let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).ok();
+    Some(match tag {
+        tag::ORIGIN => {
+            let (time, source) = payload.split_first_chunk()?;
+            Record::Origin { created_ms: u64::from_be_bytes(*time), source: text(source)? }
+        }
+        tag::STORE => Record::Store(text(&payload)?),
+        tag::ENTRY => {
+            let (length, rest) = payload.split_first_chunk()?;
+            let (key, value) = rest.split_at_checked(u16::from_be_bytes(*length).into())?;
+            Record::Entry(text(key)?, value.to_vec())
+        }
+        tag::CONTAINER => Record::Container(text(&payload)?),
+        tag::OBJECT => Record::Object(text(&payload)?),
+        tag::DATA => Record::Data(payload),
+        tag::END if payload.is_empty() => Record::End,
+        _ => return None,
+    })
+}

@@ -1,0 +1,132 @@
+//! Validates a whole file, and measures its contents.
+
+use super::{ArchiveError, Reader, Record};
+use orbweave_core::object::{self, OBJECT_BYTES_MAX, ObjectEntry, Version};
+use orbweave_core::register::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
+use orbweave_model::{Hash, UploadId, Wall};
+
+/// Stores and containers of one file.
+const SECTIONS_MAX: usize = 1_024;
+/// The name of a store, a container or the source.
+const NAME_BYTES_MAX: usize = 256;
+/// The overhead of an entry, as voters count it.
+const ENTRY_BYTES: usize = 64;
+
+/// The contents of a valid file.
+pub struct Summary {
+    /// The start of the export, in milliseconds since 1970.
+    pub created_ms: u64,
+    /// The workload that was exported.
+    pub source: String,
+    /// Its stores and containers.
+    pub sections: Vec<Section>,
+}
+
+/// One store or container of a file.
+pub struct Section {
+    /// Its name.
+    pub name: String,
+    /// Whether it is a container.
+    pub is_container: bool,
+    /// Keys or objects.
+    pub keys: u64,
+    /// The bytes of its values or objects.
+    pub bytes: u64,
+    /// Its size, as it counts towards a store's limit.
+    pub cost: u64,
+    /// The position of its first key.
+    pub start: Reader,
+    /// The offset after its last record.
+    pub end: u64,
+}
+
+/// The size of an entry, as it counts towards a store's limit.
+pub fn entry_cost(key: &str, value: &[u8]) -> u64 {
+    (key.len() + value.len() + ENTRY_BYTES) as u64
+}
+
+/// The size of an object, as it counts towards a container's limit.
+pub fn object_cost(name: &str, size: u64) -> u64 {
+    let version = Version { upload: UploadId([0; 16]), size, hash: Hash([0; 32]), written: Wall(u64::MAX) };
+    let entry = ObjectEntry { current: Some(version), uploads: Vec::new() };
+    object::counted(name, &entry.encode().unwrap_or_default())
+}
+
+fn is_name(name: &str) -> bool {
+    name.len() <= NAME_BYTES_MAX && !name.contains(char::is_control)
+}
+
+impl Summary {
+    /// Reads a file to its end. `progress` receives the number of bytes read so far.
+    pub fn of(mut reader: Reader, progress: &dyn Fn(u64)) -> Result<Self, ArchiveError> {
+        let offset = reader.offset();
+        let mut summary = match reader.read()? {
+            Record::Origin { created_ms, source } if is_name(&source) => {
+                Self { created_ms, source, sections: Vec::new() }
+            }
+            _ => return Err(ArchiveError::Damaged { offset, why: "the header is invalid" }),
+        };
+        let mut last = None;
+        loop {
+            let (offset, record) = (reader.offset(), reader.read()?);
+            if record == Record::End {
+                return Ok(summary);
+            }
+            summary.add(record, &reader, &mut last).map_err(|why| ArchiveError::Damaged { offset, why })?;
+            progress(reader.offset());
+        }
+    }
+
+    /// Adds the record that `reader` has just read. `last` is the section's last key, and its size so far.
+    fn add(
+        &mut self,
+        record: Record,
+        reader: &Reader,
+        last: &mut Option<(String, u64)>,
+    ) -> Result<(), &'static str> {
+        const MISPLACED: &str = "the record is out of place";
+        if let Record::Store(name) | Record::Container(name) = &record {
+            let is_container = matches!(record, Record::Container(_));
+            let is_same = |other: &Section| other.name == *name && other.is_container == is_container;
+            if !is_name(name) || self.sections.iter().any(is_same) {
+                return Err("the name of a store is invalid or repeated");
+            }
+            if self.sections.len() == SECTIONS_MAX {
+                return Err("there are too many stores");
+            }
+            let (name, start, end) = (name.clone(), reader.clone(), reader.offset());
+            self.sections.push(Section { name, is_container, keys: 0, bytes: 0, cost: 0, start, end });
+            *last = None;
+            return Ok(());
+        }
+        let section = self.sections.last_mut().ok_or(MISPLACED)?;
+        section.end = reader.offset();
+        let (cost, key, size) = match (record, section.is_container) {
+            (Record::Entry(_, value), false) if value.len() > VALUE_BYTES_MAX => {
+                return Err("a value is too large");
+            }
+            (Record::Entry(key, value), false) => (entry_cost(&key, &value), key, value.len() as u64),
+            (Record::Object(name), true) => (object_cost(&name, 0), name, 0),
+            (Record::Data(bytes), true) => {
+                let (name, size) = last.as_mut().ok_or(MISPLACED)?;
+                let before = object_cost(name, *size);
+                *size += bytes.len() as u64;
+                section.bytes += bytes.len() as u64;
+                section.cost += object_cost(name, *size) - before;
+                return if *size > OBJECT_BYTES_MAX { Err("an object is too large") } else { Ok(()) };
+            }
+            _ => return Err(MISPLACED),
+        };
+        if key.len() > KEY_BYTES_MAX {
+            return Err("a key is too long");
+        }
+        if last.as_ref().is_some_and(|(last, _)| *last >= key) {
+            return Err("the keys are not in ascending order");
+        }
+        section.keys += 1;
+        section.bytes += size;
+        section.cost += cost;
+        *last = Some((key, size));
+        Ok(())
+    }
+}

@@ -1,0 +1,14 @@
+//! The drivers of the mesh's key-value stores and object containers. `orbweave-core` makes the decisions; this
+//! crate does the I/O, and reaches the node through [`Host`]. Only Orbweave's own crates use it.
+#![doc(hidden)]
+
+pub mod archive;
+mod driver;
+mod keyvalue;
+mod objects;
+mod page;
+
+pub use driver::{Driver, Host, Operation, Question};
+pub use keyvalue::SharedStore;
+pub use objects::{Files, MeshContainer, Place};
+pub use page::Page;
