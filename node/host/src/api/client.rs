@@ -4,10 +4,13 @@ use super::error::ApiError;
 use super::line::{Missing, Skipped};
 use crate::state_dir::StateDir;
 use bytes::{Buf, Bytes, BytesMut};
+use futures::TryStreamExt;
+use futures::stream::BoxStream;
 use http::header::{AUTHORIZATION, CONTENT_TYPE, HOST};
 use http::{Method, Request, Response};
-use http_body_util::{BodyExt, Full};
-use hyper::body::Incoming;
+use http_body_util::combinators::UnsyncBoxBody;
+use http_body_util::{BodyExt, Full, StreamBody};
+use hyper::body::{Body, Frame, Incoming};
 use hyper_util::rt::TokioIo;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -108,6 +111,19 @@ impl Client {
         whole(self.send(Method::POST, path, Some("application/octet-stream"), bytes).await?).await
     }
 
+    /// Posts bytes that need not fit into memory. An error in the stream aborts the request.
+    #[doc(hidden)]
+    pub async fn post_stream(
+        &self,
+        path: &str,
+        chunks: BoxStream<'static, io::Result<Bytes>>,
+    ) -> Result<(), ClientError> {
+        let body = StreamBody::new(chunks.map_ok(Frame::data));
+        whole(self.send_body(Method::POST, path, Some("application/octet-stream"), body).await?)
+            .await
+            .map(drop)
+    }
+
     /// A stream of values, one a line.
     pub async fn lines(&self, path: &str) -> Result<Lines, ClientError> {
         let answer = self.send(Method::GET, path, None, Bytes::new()).await?;
@@ -121,6 +137,18 @@ impl Client {
         content_type: Option<&str>,
         body: Bytes,
     ) -> Result<Response<Incoming>, ClientError> {
+        let body = Full::new(body).map_err(|never| match never {});
+        self.send_body(method, path, content_type, body).await
+    }
+
+    async fn send_body(
+        &self,
+        method: Method,
+        path: &str,
+        content_type: Option<&str>,
+        body: impl Body<Data = Bytes, Error = io::Error> + Send + 'static,
+    ) -> Result<Response<Incoming>, ClientError> {
+        let body = body.boxed_unsync();
         let mut request = Request::builder().method(method).uri(path).header(HOST, "localhost");
         if let Some(content_type) = content_type {
             request = request.header(CONTENT_TYPE, content_type);
@@ -128,7 +156,7 @@ impl Client {
         if let Address::Tcp { token, .. } = &self.address {
             request = request.header(AUTHORIZATION, format!("Bearer {token}"));
         }
-        let request = request.body(Full::new(body)).map_err(|e| ClientError::Malformed(e.to_string()))?;
+        let request = request.body(body).map_err(|e| ClientError::Malformed(e.to_string()))?;
         let answer = match &self.address {
             Address::Socket(dir) => exchange(unix(dir).await?, request).await?,
             Address::Tcp { address, .. } => {
@@ -157,7 +185,10 @@ async fn unix(dir: &StateDir) -> Result<UnixStream, ClientError> {
     })
 }
 
-async fn exchange<S>(stream: S, request: Request<Full<Bytes>>) -> Result<Response<Incoming>, ClientError>
+async fn exchange<S>(
+    stream: S,
+    request: Request<UnsyncBoxBody<Bytes, io::Error>>,
+) -> Result<Response<Incoming>, ClientError>
 where
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
