@@ -16,6 +16,7 @@ import { NodePage } from "./views/node";
 import { Nodes } from "./views/nodes";
 import { Notice, Refusal } from "./views/notice";
 import { Passes } from "./views/passes";
+import { StorePage, Stores } from "./views/stores";
 import { WorkloadPage } from "./views/workload";
 import { Workloads } from "./views/workloads";
 
@@ -64,6 +65,8 @@ export function App({ live, sky, jobs, clock, place }: Props) {
             <WorkloadPage key={name} picture={picture} name={name} clock={clock} />
           ) : kind === "nodes" && name ? (
             <NodePage key={name} picture={picture} sky={sky} id={name} clock={clock} />
+          ) : kind === "stores" && name ? (
+            <StorePage picture={picture} name={name} />
           ) : kind === "jobs" && name ? (
             <JobPage job={jobs.find((job) => job.name === name)} name={name} clock={clock} />
           ) : (
@@ -71,6 +74,7 @@ export function App({ live, sky, jobs, clock, place }: Props) {
               <Concerns found={found} />
               {sky && <Passes picture={picture} sky={sky} clock={clock} />}
               <Workloads picture={picture} clock={clock} />
+              <Stores picture={picture} />
               <Nodes picture={picture} clock={clock} />
               <Jobs jobs={jobs} clock={clock} />
               <Happened picture={picture} clock={clock} />
@@ -82,10 +86,12 @@ export function App({ live, sky, jobs, clock, place }: Props) {
   );
 }
 
-/** What the page is about: a node, or a workload and the nodes that hold its replicas. */
+/** What the page is about: a node, the voters of a store, or a workload and the nodes that hold its replicas. */
 function chosen(picture: Picture, kind: string | undefined, name: string | undefined): Chosen {
   const workload = kind === "workloads" ? name : undefined;
   if (kind === "nodes" && name) return { nodes: [name], workload };
+  const group = kind === "stores" && name ? picture.stores.get(name) : undefined;
+  if (group) return { nodes: group.voters.map(({ id }) => id), workload };
   const holders = [...picture.instances.values()].filter((instance) => instance.workload === workload);
   return { nodes: holders.flatMap(({ node }) => node ?? []), workload };
 }

@@ -1,6 +1,7 @@
 // The mesh as the node sees it, put together from the lines of its stream.
 
 import type {
+  GroupView,
   InstanceView,
   LinkView,
   MeshEvent,
@@ -45,6 +46,10 @@ export class Picture {
   readonly workloads = new Map<string, Told<WorkloadView>>();
   readonly instances = new Map<string, Told<InstanceView>>();
   readonly rollouts = new Map<string, Told<RolloutView>>();
+  /** Stored data, by the workload that owns it. */
+  readonly stores = new Map<string, Told<GroupView>>();
+  /** The workloads that a revocation stopped. */
+  readonly stopped = new Map<string, Told<{ reason: string }>>();
   /** When other zones told of their nodes, by the node's clock. */
   readonly beyond = new Map<string, Told<{ atMs: number }>>();
   readonly links = new Map<string, Told<LinkView>>();
@@ -93,6 +98,12 @@ export class Picture {
         break;
       case "rollout":
         set(this.rollouts, id, value, now);
+        break;
+      case "store":
+        set(this.stores, id, value, now);
+        break;
+      case "stopped":
+        set(this.stopped, id, value, now);
         break;
       case "beyond":
         set(this.beyond, id, value, now);

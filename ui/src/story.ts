@@ -2,6 +2,7 @@
 
 import type { Picture } from "./picture";
 import { nextPasses, openPasses } from "./sky";
+import { groupShape, groupState, progress, worstFirst } from "./stores";
 import type { Sky, WorkloadView } from "./types";
 import { count, countdown, listed, span } from "./words";
 
@@ -143,6 +144,18 @@ export function story(picture: Picture, sky: Sky | undefined, found: Concern[], 
   if (unsure.length > 0) {
     const headline = `${listed(unsure.map(({ name }) => name))} did not answer just now.`;
     return { tone: "busy", headline, detail };
+  }
+  // Findings report these with advice, but arrive separately: never claim that all is well meanwhile.
+  const [data] = worstFirst([...picture.stores.values()]);
+  if (data && groupShape(data) !== "well") {
+    const tone = data.health === "unavailable" ? "error" : "warning";
+    return data.change && groupShape(data) === "busy"
+      ? {
+          tone: "busy",
+          headline: `The data of ${data.name} is moving: ${progress(data.change)} % copied.`,
+          detail,
+        }
+      : { tone, headline: `The data of ${data.name}: ${groupState(data)}.`, detail };
   }
   const isNew = workloads.length === 0 && picture.now(clock) > 0;
   return { tone: "well", headline: isNew ? "Ready for work." : "All is well.", detail };

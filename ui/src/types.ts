@@ -125,6 +125,42 @@ export interface RolloutView {
   settled: number;
 }
 
+/** The voters of one workload or shared store, and their data. */
+export interface GroupView {
+  workload: string;
+  name: string;
+  deleted: boolean;
+  users?: string[];
+  voters: VoterView[];
+  copies: number;
+  wanted: number;
+  health: "healthy" | "unreplicated" | "degraded" | "unavailable";
+  change?: ChangeView;
+  stores: UsageView[];
+  lostObjects: number;
+}
+
+export interface VoterView {
+  id: string;
+  name: string;
+  state: "ready" | "copying" | "unreachable" | "revoked";
+  percent?: number;
+  drained: boolean;
+  tooOld: boolean;
+}
+
+export interface ChangeView {
+  to: VoterView[];
+}
+
+export interface UsageView {
+  name: string;
+  container: boolean;
+  keys: number;
+  bytes: number;
+  bytesMax?: number;
+}
+
 export interface LinkView {
   between: [string, string];
   rttUs: number;

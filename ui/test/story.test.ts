@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { Picture } from "../src/picture";
 import { concerns, story } from "../src/story";
-import type { Finding, Sky } from "../src/types";
+import type { Finding, GroupView, Sky, VoterView } from "../src/types";
 import { NOW, node, picture, replica, workload, zone } from "./mesh";
 
 const told = (seen: Picture, sky?: Sky) => story(seen, sky, concerns(seen, NOW), NOW);
@@ -73,6 +73,22 @@ test("the worst comes first", () => {
     "hello does not run",
   ]);
   assert.equal(told(seen).headline, "3 things to look at.");
+});
+
+test("all is not well while data lacks a copy, is nearly full or moves", () => {
+  const ready: VoterView = { id: "a", name: "a", state: "ready", drained: false, tooOld: false };
+  const headline = (more: Partial<GroupView>) => {
+    const [name, stores] = ["ledger", []];
+    const healthy = { workload: name, name, deleted: false, voters: [ready], copies: 3, wanted: 3, stores };
+    const value: GroupView = { ...healthy, health: "healthy", lostObjects: 0, ...more };
+    return told(picture(node("a"), workload(name, 1, 1), { kind: "store", id: name, value })).headline;
+  };
+  const filled = (bytes: number) => [{ name: "default", container: false, keys: 1, bytes, bytesMax: 1_000 }];
+  assert.equal(headline({ stores: filled(899) }), "All is well.");
+  assert.equal(headline({ stores: filled(900) }), "The data of ledger: healthy, 90 % full.");
+  assert.equal(headline({ health: "degraded" }), "The data of ledger: degraded.");
+  const to: VoterView[] = [ready, { ...ready, state: "copying", percent: 40 }];
+  assert.equal(headline({ change: { to } }), "The data of ledger is moving: 40 % copied.");
 });
 
 test("satellites are in reach, or will be", () => {

@@ -7,7 +7,7 @@ use std::sync::OnceLock;
 static DIR: OnceLock<String> = OnceLock::new();
 
 /// What runs, stops or asks the node of this directory.
-const OF_A_NODE: [&str; 20] = [
+const OF_A_NODE: [&str; 22] = [
     "init",
     "up",
     "down",
@@ -28,6 +28,8 @@ const OF_A_NODE: [&str; 20] = [
     "job",
     "rollout",
     "call",
+    "store",
+    "voters",
 ];
 
 /// The command was given this directory by flag.

@@ -4,37 +4,53 @@ use super::args::DescribeArgs;
 use super::deploy::{describe_everywhere, spec_if_allowed};
 use super::failure::Failure;
 use super::follow::{Names, event_line, names, printable};
-use super::list::{generation_text, instance_cells, named, route_text, state_text};
+use super::list::{generation_text, instance_cells, named, route_text, state_text, stop_reasons};
 use super::naming::{no_node, nothing, one_of};
 use super::output::{self, Format, Paint, cell, table};
 use super::paths::{self, NodeWithPath};
 use super::rollout;
+use super::store_list::{self, belongs_to};
 use super::uses;
 use super::wishes::{self, Wishes};
 use orbweave_core::workload::WorkloadSpec;
 use orbweave_host::api::Client;
 use orbweave_host::api::paths::PathView;
 use orbweave_host::api::types::{Describe, InstanceView, NodeView, ReleaseView};
+use orbweave_host::api::voters::GroupView;
 use orbweave_host::doctor::mesh::conflict_text;
 use orbweave_input::manifest::quantity::{Cpu, Memory, Power, Span};
+use orbweave_model::uses::SharedName;
 use orbweave_model::{NodeId, Resources};
 use orbweave_scheduler::contract::Replace;
 use serde::Serialize;
 use std::time::Duration;
 
-/// A workload of that name, or else a node.
+/// A shared store or a workload of that name, or else a node.
 pub async fn run(client: &Client, args: DescribeArgs) -> Result<(), Failure> {
+    if !args.node
+        && let Ok(shared) = args.name.parse::<SharedName>()
+    {
+        let missing = || Failure::new(format!("no store is called {shared}")).fix("see `orbweave store ls`");
+        let group = GroupView::of(client, shared.owner()).await?.ok_or_else(missing)?;
+        return match args.output.format {
+            Format::Json => output::say_json(&group),
+            Format::Text => output::say(&format!("Store {shared}: {}", store_list::details(&group))),
+        };
+    }
+    let mut data = GroupView::all(client).await?;
     if !args.node
         && let Ok(name) = args.name.parse()
         && super::naming::workload(client, &name).await?.is_some()
         && let Some(known) = describe_everywhere(client, &name).await?
     {
         let spec = spec_if_allowed(client, &name).await?;
+        let stopped = stop_reasons(client).await?.remove(&name);
+        data.retain(|group| belongs_to(group, &name));
+        let described =
+            DescribedWorkload { known: &known, wishes: spec.as_ref().map(Wishes::of), data, stopped };
         return match args.output.format {
-            Format::Json => {
-                output::say_json(&DescribedWorkload { known: &known, wishes: spec.as_ref().map(Wishes::of) })
-            }
-            Format::Text => output::say(&workload(&known, spec.as_ref(), &names(client).await?)),
+            Format::Json => output::say_json(&described),
+            Format::Text => output::say(&workload(&described, spec.as_ref(), &names(client).await?)),
         };
     }
     let nodes: Vec<NodeView> = client.get("/v1/nodes").await?;
@@ -45,11 +61,15 @@ pub async fn run(client: &Client, args: DescribeArgs) -> Result<(), Failure> {
     };
     let instances: Vec<InstanceView> = client.get("/v1/instances?everywhere=true").await?;
     let held: Vec<_> = instances.into_iter().filter(|i| i.node == Some(node.id)).collect();
+    let next = |group: &GroupView| {
+        group.change.iter().flat_map(|change| &change.to).any(|voter| voter.id == node.id)
+    };
+    data.retain(|group| group.voters.iter().any(|voter| voter.id == node.id) || next(group));
     let paths = paths::get(client).await?;
     let with_path = NodeWithPath::new(node, paths.as_ref());
     match args.output.format {
-        Format::Json => output::say_json(&DescribedNode { node: with_path, instances: &held }),
-        Format::Text => output::say(&described_node(node, with_path.path, &held)),
+        Format::Json => output::say_json(&DescribedNode { node: with_path, instances: &held, data }),
+        Format::Text => output::say(&described_node(node, with_path.path, &held, &data)),
     }
 }
 
@@ -60,12 +80,21 @@ struct DescribedWorkload<'a> {
     /// Not for whoever may only read.
     #[serde(flatten)]
     wishes: Option<Wishes<'a>>,
+    /// The stored data that it owns or uses.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    data: Vec<GroupView>,
+    /// Why a revocation stopped it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    stopped: Option<String>,
 }
 
 #[derive(Serialize)]
 struct DescribedNode<'a> {
     node: NodeWithPath<'a>,
     instances: &'a [InstanceView],
+    /// The stored data of which it is a voter.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    data: Vec<GroupView>,
 }
 
 struct Page(String);
@@ -94,15 +123,17 @@ pub fn resources(r: &Resources) -> String {
     format!("{} CPU, {memory} memory{}", Cpu(r.cpu_milli), power.unwrap_or_default())
 }
 
-fn workload(d: &Describe, spec: Option<&WorkloadSpec>, names: &Names) -> String {
+fn workload(described: &DescribedWorkload<'_>, spec: Option<&WorkloadSpec>, names: &Names) -> String {
+    let DescribedWorkload { known: d, data, stopped, .. } = described;
     let w = &d.workload;
     let mut page = Page(String::new());
     page.line("Workload", w.name.as_str());
     page.line(
         "State",
-        match w.deleted {
-            true => "deleted".to_owned(),
-            false => format!("{} of {} replicas run", w.running, w.replicas),
+        match stopped {
+            _ if w.deleted => "deleted".to_owned(),
+            Some(reason) => printable(reason),
+            None => format!("{} of {} replicas run", w.running, w.replicas),
         },
     );
     page.line("Generation", format!("{}, of {} UTC", generation_text(w), output::moment(w.created_ms)));
@@ -149,6 +180,9 @@ fn workload(d: &Describe, spec: Option<&WorkloadSpec>, names: &Names) -> String 
     let rows: Vec<_> = d.instances.iter().map(instance_cells).collect();
     if !rows.is_empty() {
         page.part("Replicas", &table(&["SLOT", "PHASE", "NODE", "EPOCH", "SINCE", "NOTE"], rows));
+    }
+    for group in data {
+        page.part(&format!("Data of {}", group.name), &store_list::details(group));
     }
     if !d.functions.is_empty() {
         let functions: Vec<String> = d.functions.iter().map(|function| printable(function)).collect();
@@ -211,7 +245,12 @@ fn release_text(r: &ReleaseView) -> String {
     )
 }
 
-fn described_node(node: &NodeView, path: Option<&PathView>, held: &[InstanceView]) -> String {
+fn described_node(
+    node: &NodeView,
+    path: Option<&PathView>,
+    held: &[InstanceView],
+    data: &[GroupView],
+) -> String {
     let mut page = Page(String::new());
     page.line("Node", &node.name);
     page.line("Id", node.id);
@@ -244,6 +283,15 @@ fn described_node(node: &NodeView, path: Option<&PathView>, held: &[InstanceView
     let rows: Vec<_> = rows.collect();
     if !rows.is_empty() {
         page.part("Replicas", &table(&["WORKLOAD", "SLOT", "PHASE", "NODE", "EPOCH", "SINCE", "NOTE"], rows));
+    }
+    if !data.is_empty() {
+        let row = |group: &GroupView| {
+            vec![
+                cell(&*group.name, None),
+                cell(store_list::state(group), Some(store_list::paint(group.health))),
+            ]
+        };
+        page.part("Stored data", &table(&["OWNER", "STATE"], data.iter().map(row).collect()));
     }
     page.0
 }

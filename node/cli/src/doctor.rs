@@ -11,7 +11,7 @@ use clap::Parser;
 use http::StatusCode;
 use orbweave_host::api::finding::{Finding, Level};
 use orbweave_host::api::{Client, ClientError};
-use orbweave_host::doctor::{files, sorted};
+use orbweave_host::doctor::{files, sorted, stores};
 use orbweave_host::state_dir::StateDir;
 use orbweave_model::Wall;
 
@@ -22,7 +22,12 @@ pub async fn run(client: &Client, dir: &StateDir, with_files: bool, args: ListAr
         Format::Json => output::say_json(&found)?,
         Format::Text => output::say(&text(&found, output::colour_on_stdout()))?,
     }
-    if found.iter().any(Finding::is_wrong) { Err(Failure::only_code(1)) } else { Ok(()) }
+    if found.iter().any(fails) { Err(Failure::only_code(1)) } else { Ok(()) }
+}
+
+/// Whether a finding makes `doctor` exit with 1. A mesh too small for three copies is a valid setup.
+pub fn fails(finding: &Finding) -> bool {
+    finding.is_wrong() && finding.code != stores::SINGLE_COPY
 }
 
 /// Of a node that runs or not. Its files are looked at where it is asked by its state directory.

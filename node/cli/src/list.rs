@@ -9,11 +9,16 @@ use super::naming::{is_part, no_workload, parts_of, workload};
 use super::output::{self, Format, Paint, cell, phase_paint, state_paint, table};
 use super::paths::{self, NodeWithPath};
 use super::rollout::what_runs_instead;
+use super::store_list::{self, belongs_to};
 use comfy_table::Cell;
-use orbweave_host::api::Client;
+use orbweave_host::api::backend::StopReasons;
 use orbweave_host::api::types::{InstanceView, NodeState, NodeView, RouteView, Service, WorkloadView};
+use orbweave_host::api::voters::GroupView;
+use orbweave_host::api::{Client, ClientError};
 use orbweave_input::manifest::quantity::Cpu;
 use orbweave_model::WorkloadName;
+use orbweave_model::uses::SharedName;
+use serde::Serialize;
 
 /// Every slot and who holds it: of all workloads, of one, or of those of an application.
 pub async fn ps(client: &Client, args: PsArgs) -> Result<(), Failure> {
@@ -73,9 +78,40 @@ pub fn named(name: &str, otherwise: &str) -> String {
     if name.is_empty() { otherwise.to_owned() } else { name.to_owned() }
 }
 
+/// A workload with the stored data that it owns or uses.
+#[derive(Serialize)]
+struct Listed<'a> {
+    #[serde(flatten)]
+    workload: &'a WorkloadView,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    data: Vec<&'a GroupView>,
+    /// Why a revocation stopped it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    stopped: Option<&'a String>,
+}
+
+impl<'a> Listed<'a> {
+    fn new(workload: &'a WorkloadView, groups: &'a [GroupView], stopped: &'a StopReasons) -> Self {
+        let data = groups.iter().filter(|group| belongs_to(group, &workload.name)).collect();
+        Self { workload, data, stopped: stopped.get(&workload.name) }
+    }
+}
+
+/// The workloads that a revocation stopped. A node of an earlier release reports none.
+pub async fn stop_reasons(client: &Client) -> Result<StopReasons, Failure> {
+    match client.get("/v1/stopped").await {
+        Err(ClientError::Refused(error)) if error.status == http::StatusCode::NOT_FOUND => {
+            Ok(StopReasons::new())
+        }
+        reasons => Ok(reasons?),
+    }
+}
+
 /// The workloads: all, one, or those of an application.
 pub async fn get(client: &Client, args: GetArgs) -> Result<(), Failure> {
     let mut workloads: Vec<WorkloadView> = client.get("/v1/workloads").await?;
+    // `store ls` lists the records that own shared stores.
+    workloads.retain(|w| !w.deleted || SharedName::of_owner(&w.name).is_none());
     workloads.sort_by(|a, b| a.name.cmp(&b.name));
     let is_application = |name: &WorkloadName| workloads.iter().any(|w| is_part(w, name));
     let is_one =
@@ -86,18 +122,27 @@ pub async fn get(client: &Client, args: GetArgs) -> Result<(), Failure> {
         (Some(application), None) => workloads.retain(|w| is_part(w, application)),
         (None, None) => workloads.retain(|w| args.all || !w.deleted),
     }
-    match (&args.name, workloads.first()) {
+    let mut groups = GroupView::all(client).await?;
+    groups.retain(|group| workloads.iter().any(|w| belongs_to(group, &w.name)));
+    let stopped = stop_reasons(client).await?;
+    let listed: Vec<Listed<'_>> =
+        workloads.iter().map(|workload| Listed::new(workload, &groups, &stopped)).collect();
+    match (&args.name, listed.first()) {
         (Some(name), None) => Err(no_workload(client, name).await),
         (Some(_), Some(workload)) if one.is_some() && args.output.format == Format::Json => {
             output::say_json(workload)
         }
-        _ if args.output.format == Format::Json => output::say_json(&workloads),
+        _ if args.output.format == Format::Json => output::say_json(&listed),
         (None, None) => {
             output::note("No workload in this mesh; deploy one with `orbweave deploy -f FILE`");
             Ok(())
         }
         _ => {
-            output::say(&workload_table(&workloads))?;
+            output::say(&workload_table(&listed))?;
+            for (name, reason) in listed.iter().filter_map(|l| Some((&l.workload.name, l.stopped?))) {
+                output::warn(&format!("{name} is {}", printable(reason)));
+            }
+            store_list::warn(&groups);
             note_rollbacks(client, &workloads).await
         }
     }
@@ -115,15 +160,17 @@ async fn note_rollbacks(client: &Client, workloads: &[WorkloadView]) -> Result<(
     Ok(())
 }
 
-fn workload_table(workloads: &[WorkloadView]) -> String {
+fn workload_table(listed: &[Listed<'_>]) -> String {
     let now = output::now_ms();
-    let rows = workloads.iter().map(|w| {
+    let has_data = listed.iter().any(|listed| !listed.data.is_empty());
+    let rows = listed.iter().map(|&Listed { workload: w, ref data, stopped }| {
         let (running, paint) = match w {
             _ if w.deleted => ("deleted".to_owned(), Paint::Dim),
+            _ if stopped.is_some() => ("stopped".to_owned(), Paint::Red),
             _ if w.running >= w.replicas => (format!("{}/{}", w.running, w.replicas), Paint::Green),
             _ => (format!("{}/{}", w.running, w.replicas), Paint::Yellow),
         };
-        vec![
+        let mut row = vec![
             cell(w.name.as_str(), None),
             cell(running, Some(paint)),
             cell(&*w.version, None),
@@ -131,9 +178,18 @@ fn workload_table(workloads: &[WorkloadView]) -> String {
             cell(route_text(w.route.as_ref()), None),
             cell(if w.deleted { "-".to_owned() } else { w.component.short() }, None),
             cell(output::age(now.saturating_sub(w.created_ms)), None),
-        ]
+        ];
+        row.extend(has_data.then(|| {
+            match data.iter().max_by_key(|group| (group.health, group.change.is_some())) {
+                Some(worst) => cell(store_list::state(worst), Some(store_list::paint(worst.health))),
+                None => cell("-", None),
+            }
+        }));
+        row
     });
-    table(&["NAME", "RUNNING", "VERSION", "GENERATION", "ROUTE", "COMPONENT", "CHANGED"], rows.collect())
+    let mut header = vec!["NAME", "RUNNING", "VERSION", "GENERATION", "ROUTE", "COMPONENT", "CHANGED"];
+    header.extend(has_data.then_some("DATA"));
+    table(&header, rows.collect())
 }
 
 /// The generation that is wanted, and the one that runs if that did not come up.

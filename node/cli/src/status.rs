@@ -5,12 +5,13 @@ use super::describe::resources;
 use super::failure::Failure;
 use super::follow::printable;
 use super::output::{self, Format, Paint};
-use super::paths;
+use super::{paths, store_list};
 use bytes::Bytes;
 use orbweave_host::api::finding::{Finding, Level};
 use orbweave_host::api::message::QueueView;
 use orbweave_host::api::paths::Paths;
 use orbweave_host::api::types::Status;
+use orbweave_host::api::voters::GroupView;
 use orbweave_host::api::{Client, ClientError};
 use orbweave_host::doctor;
 use orbweave_host::state_dir::StateDir;
@@ -24,9 +25,10 @@ const STOP_MAX: Duration = Duration::from_secs(30);
 pub async fn run(client: &Client, args: ListArgs) -> Result<(), Failure> {
     let status: Status = client.get("/v1/status").await?;
     let network = paths::get(client).await?;
+    let stores = GroupView::all(client).await?;
     match args.output.format {
-        Format::Json => output::say_json(&StatusWithNetwork { status, network }),
-        Format::Text => output::say(&told(&status, network.as_ref())),
+        Format::Json => output::say_json(&StatusWithNetwork { status, network, stores }),
+        Format::Text => output::say(&told(&status, network.as_ref(), &stores)),
     }
 }
 
@@ -36,9 +38,11 @@ struct StatusWithNetwork {
     status: Status,
     #[serde(skip_serializing_if = "Option::is_none")]
     network: Option<Paths>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    stores: Vec<GroupView>,
 }
 
-fn told(s: &Status, network: Option<&Paths>) -> String {
+fn told(s: &Status, network: Option<&Paths>, stores: &[GroupView]) -> String {
     let mut text = super::up::told(s);
     if let Some(Finding { level, what, .. }) = doctor::worst(&s.findings) {
         let more = match s.findings.len() - 1 {
@@ -63,6 +67,7 @@ fn told(s: &Status, network: Option<&Paths>) -> String {
         output::age(s.uptime_ms),
         output::bytes(s.memory_bytes),
     ));
+    text.push_str(&store_list::status_lines(stores));
     if let Some(told) = &s.settings {
         let labels = if told.labels.is_empty() { "none".to_owned() } else { told.labels.to_string() };
         let on = |on: bool| if on { "on" } else { "off" };

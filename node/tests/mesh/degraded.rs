@@ -1,1 +1,181 @@
-//! Missing copies and lost quorums are visible.
+//! Missing copies, lost quorums and full stores are visible.
+
+use crate::support::{Browser, Mesh, Node, manifest, secs, turn, until, web_method, web_put};
+use orbweave_node::api::event::EventKind;
+use orbweave_node::api::finding::{Finding, Level};
+use serde_json::Value;
+use std::time::Duration;
+
+const TIMEOUT: Duration = secs(60);
+
+fn ledger(size: &str) -> String {
+    let spec =
+        format!("uses: {{ keyvalue: {{ default: {{ mesh: {size} }} }} }}\nroute: {{ host: ledger.mesh }}\n");
+    manifest("ledger", "keep-value", &spec)
+}
+
+async fn put(node: &Node, key: &str, bytes: usize) {
+    until("a write", TIMEOUT, async || {
+        let response = web_put(node.ingress(), "ledger.mesh", key, vec![7; bytes]).await.ok()?;
+        response.status.is_success().then_some(())
+    })
+    .await;
+}
+
+/// Waits until `store ls` shows this health, and returns the entry.
+async fn health(node: &Node, health: &str) -> Value {
+    until(&format!("{} lists ledger as {health}", node.name), TIMEOUT, async || {
+        let groups: Vec<Value> = node.run(&["store", "ls", "-o", "json"]).await.json();
+        groups.into_iter().find(|group| group["name"] == "ledger" && group["health"] == health)
+    })
+    .await
+}
+
+/// Waits until `doctor` has a finding with this code, and returns it with the exit code.
+async fn finding(node: &Node, code: &str) -> (Finding, Option<i32>) {
+    until(&format!("doctor on {} reports {code}", node.name), TIMEOUT, async || {
+        let said = node.run(&["doctor", "-o", "json"]).await;
+        let found: Vec<Finding> = serde_json::from_str(&said.out).ok()?;
+        Some((found.into_iter().find(|finding| finding.code == code)?, said.code))
+    })
+    .await
+}
+
+async fn event(node: &Node, kind: EventKind, text: &str) {
+    until(&format!("an event with {text:?} on {}", node.name), TIMEOUT, async || {
+        let mut events = node.events().await.into_iter();
+        events.find(|e| {
+            e.kind == kind
+                && e.text.contains(text)
+                && e.workload.as_ref().is_some_and(|w| w.as_str() == "ledger")
+        })
+    })
+    .await;
+}
+
+/// The value of a metric of the workload.
+async fn metric(node: &Node, name: &str) -> f64 {
+    let metrics = String::from_utf8(node.client.get_bytes("/metrics").await.unwrap().to_vec()).unwrap();
+    let prefix = format!("{name}{{namespace=\"default\",workload=\"ledger\"");
+    let line = metrics.lines().find(|line| line.starts_with(&prefix));
+    line.and_then(|line| line.rsplit(' ').next()?.parse().ok())
+        .unwrap_or_else(|| panic!("no {name} in\n{metrics}"))
+}
+
+async fn assert_shown(node: &Node, command: &[&str], text: &str) {
+    let out = node.run(command).await.ok();
+    assert!(out.contains(text), "{command:?} lacks {text:?}:\n{out}");
+}
+
+async fn headline(page: &mut Option<Browser>, test: &str) {
+    if let Some(page) = page {
+        page.until(&format!("(h => h && {test})(document.querySelector('h1')?.innerText.trim())")).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_missing_copy_and_a_lost_quorum_show_everywhere_until_the_voters_return() {
+    let mut page = Browser::start().await;
+    let _turn = turn().await;
+    let mut mesh = Mesh::start(&[("a", &[]), ("b", &[]), ("c", &[]), ("d", &[]), ("e", &[])]).await;
+    mesh.nodes[0].deploy(&ledger("1Mi")).await;
+    put(&mesh.nodes[0], "/k", 10).await;
+    let group = health(&mesh.nodes[0], "healthy").await;
+    let is_voter =
+        |n: &usize| group["voters"].as_array().unwrap().iter().any(|v| v["name"] == mesh.nodes[*n].name);
+    // The observer is no voter: any node must know.
+    let (voters, others): (Vec<usize>, Vec<usize>) = (0..5).partition(is_voter);
+    let (observer, lost) = (others[0], [voters[2], voters[1]]);
+    if let Some(page) = &mut page {
+        let address: Value = mesh.nodes[observer].run(&["ui", "-o", "json"]).await.json();
+        page.open(address["url"].as_str().unwrap()).await;
+        page.until("document.querySelector('[data-store=ledger][data-health=healthy]')").await;
+    }
+
+    // Stopped in order, so that the missing copy is the only problem.
+    mesh.nodes[lost[0]].run(&["down"]).await.ok();
+    mesh.nodes[lost[0]].ends(TIMEOUT).await;
+    let node = &mesh.nodes[observer];
+    health(node, "degraded").await;
+    let (degraded, code) = finding(node, "store-degraded").await;
+    let missing = format!("ledger has 2 of 3 copies ({} is unreachable)", mesh.nodes[lost[0]].name);
+    assert!(degraded.what.contains(&missing) && code == Some(1), "{degraded:?}, exit code {code:?}");
+    assert_shown(node, &["status"], "ledger: degraded 2/3").await;
+    assert_shown(node, &["get"], "degraded 2/3").await;
+    assert_shown(node, &["describe", "ledger"], &missing).await;
+    assert_eq!(metric(node, "orbweave_store_copies").await, 2.0);
+    assert_eq!(metric(node, "orbweave_store_quorum").await, 1.0);
+    headline(&mut page, "h.includes('ledger has 2 of 3 copies')").await;
+
+    mesh.nodes[lost[1]].kill();
+    for node in [&mesh.nodes[observer], &mesh.nodes[voters[0]]] {
+        let (quorum, code) = finding(node, "store-quorum").await;
+        assert_eq!((quorum.level, code), (Level::Error, Some(1)));
+        assert!(
+            quorum.what.contains("ledger") && quorum.fix.unwrap().ends_with("orbweave store recover ledger")
+        );
+    }
+    let node = &mesh.nodes[observer];
+    assert_shown(node, &["store", "ls"], "unavailable").await;
+    assert_eq!(metric(node, "orbweave_store_quorum").await, 0.0);
+    event(node, EventKind::Trouble, "has no quorum").await;
+    if let Some(page) = &mut page {
+        page.until("document.querySelector('.concerns')?.innerText.includes('store recover ledger')").await;
+        page.value("document.querySelector('[data-store=ledger]').click()").await;
+        page.until(
+            "document.querySelector('[data-shown-store]')?.innerText.split('unreachable').length === 3",
+        )
+        .await;
+    }
+
+    for n in lost {
+        mesh.nodes[n].up().await;
+    }
+    let node = &mesh.nodes[observer];
+    event(node, EventKind::MemberUp, "has all 3 copies").await;
+    headline(&mut page, "h === 'All is well.'").await;
+    // A node that has just started does not report the voters that it has not heard yet.
+    let events = mesh.nodes[lost[1]].events().await;
+    assert!(!events.iter().any(|e| e.kind == EventKind::Trouble && e.workload.is_some()), "{events:#?}");
+    assert_eq!(page.map(|page| page.errors).unwrap_or_default(), Vec::<String>::new());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_single_copy_and_a_full_store_are_reported_and_the_advice_works() {
+    let _turn = turn().await;
+    let mut mesh = Mesh::prepare(&[("a", &[]), ("b", &[]), ("c", &[])]);
+    mesh.found().await;
+    let node = &mesh.nodes[0];
+    node.deploy(&ledger("1Mi")).await;
+    put(node, "/k", 10).await;
+    let (single, code) = finding(node, "store-single-copy").await;
+    assert_eq!((single.level, code), (Level::Warning, Some(0)), "{single:?}");
+    assert_shown(node, &["get"], "unreplicated 1/3").await;
+
+    // 15 values of 62 KiB are 90.8 % of the limit, and 14 are 84.8 %.
+    for n in 0..15 {
+        put(node, &format!("/{n}"), 62 << 10).await;
+    }
+    let (full, code) = finding(node, "store-full").await;
+    assert!(full.what.contains("of ledger is 9") && code == Some(1), "{full:?}, exit code {code:?}");
+    assert_eq!(metric(node, "orbweave_store_keys").await, 16.0);
+    assert_eq!(metric(node, "orbweave_store_limit_bytes").await, f64::from(1 << 20));
+    event(node, EventKind::Trouble, "% full").await;
+    assert!(web_method(node.ingress(), "ledger.mesh", "DELETE", "/0").await.unwrap().status.is_success());
+    until("doctor exits with 0", TIMEOUT, async || {
+        (node.run(&["doctor"]).await.code == Some(0)).then_some(())
+    })
+    .await;
+
+    // Kept data stays listed, and is replicated like any other.
+    node.run(&["delete", "ledger"]).await.ok();
+    assert_shown(node, &["store", "ls"], "deleted, data kept").await;
+    mesh.join(1).await;
+    mesh.join(2).await;
+    let node = &mesh.nodes[0];
+    event(node, EventKind::HandedOver, "the kept data of ledger has moved to").await;
+    assert_eq!(health(node, "healthy").await["copies"], 3);
+    assert_eq!(finding(node, "store-copies").await.0.level, Level::Ok);
+    node.run(&["delete", "ledger", "--data"]).await.ok();
+    assert_eq!(node.run(&["store", "ls", "-o", "json"]).await.ok().trim(), "[]");
+}

@@ -9,6 +9,7 @@ import { Call } from "./change";
 import { Command } from "./command";
 import { Events } from "./events";
 import { Logs } from "./logs";
+import { DataOf } from "./stores";
 
 export function WorkloadPage({ picture, name, clock }: { picture: Picture; name: string; clock: number }) {
   const workload = picture.workloads.get(name);
@@ -22,6 +23,7 @@ export function WorkloadPage({ picture, name, clock }: { picture: Picture; name:
         </a>
         <h2>{name}</h2>
         <p class="empty">{workload ? "This workload was deleted." : "No workload is called so."}</p>
+        <DataOf picture={picture} workload={name} />
         {events.length > 0 && <Events picture={picture} events={events} everything clock={clock} />}
       </article>
     );
@@ -29,6 +31,7 @@ export function WorkloadPage({ picture, name, clock }: { picture: Picture; name:
   const { running, replicas, version, namespace, application, generation, route, createdMs } = workload;
   const instances = [...picture.instances.values()].filter((instance) => instance.workload === name);
   const rollout = picture.rollouts.get(name);
+  const stopped = picture.stopped.get(name);
   const host = route && (route.host ?? `${name}.mesh`);
   return (
     <article data-shown-workload={name}>
@@ -39,6 +42,7 @@ export function WorkloadPage({ picture, name, clock }: { picture: Picture; name:
       <p class="detail">
         {running} of {count(replicas, "replica")} {running === 1 ? "runs" : "run"}.
       </p>
+      {stopped && <p class="note">It is {stopped.reason}.</p>}
       {rollout && rollout.state !== "complete" && <Rollout rollout={rollout} replicas={replicas} />}
       <ul class="rows replicas">
         {instances
@@ -87,6 +91,7 @@ export function WorkloadPage({ picture, name, clock }: { picture: Picture; name:
           <Command text={`curl -H 'Host: ${host}' ${local(picture.status.ports.http)}${route.path ?? ""}`} />
         </p>
       )}
+      <DataOf picture={picture} workload={name} />
       {picture.mayChange && <Call workload={name} />}
       <Logs workload={name} picture={picture} />
       <h3>What happened</h3>

@@ -29,6 +29,7 @@ export function Workloads({ picture }: { picture: Picture; clock: number }) {
             <Workload
               key={workload.name}
               workload={workload}
+              isStopped={picture.stopped.has(workload.name)}
               instances={instances.get(workload.name) ?? []}
             />
           ))}
@@ -37,7 +38,13 @@ export function Workloads({ picture }: { picture: Picture; clock: number }) {
   );
 }
 
-function Workload({ workload, instances }: { workload: WorkloadView; instances: InstanceView[] }) {
+interface Props {
+  workload: WorkloadView;
+  instances: InstanceView[];
+  isStopped: boolean;
+}
+
+function Workload({ workload, instances, isStopped }: Props) {
   const { name, running, replicas } = workload;
   const slots = [...instances].sort((a, b) => a.slot - b.slot);
   const nodes = [
@@ -52,9 +59,7 @@ function Workload({ workload, instances }: { workload: WorkloadView; instances: 
             <Mark key={`${instance.slot} ${instance.node}`} shape={instanceShape(instance)} />
           ))}
         </span>
-        <span class="amount">
-          {running} of {replicas}
-        </span>
+        <span class="amount">{isStopped ? "stopped" : `${running} of ${replicas}`}</span>
         <small>{nodes.length > 0 ? `on ${listed(nodes)}` : "nowhere"}</small>
       </a>
     </li>

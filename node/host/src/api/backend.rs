@@ -15,10 +15,12 @@ use super::types::{
     WorkloadRollout, WorkloadView, ZoneContent, ZoneView,
 };
 use super::uses::MigrationView;
+use super::voters::GroupView;
 use bytes::Bytes;
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use orbweave_core::WorkloadSpec;
 use orbweave_model::{Hash, NodeId, WorkloadName};
+use std::collections::BTreeMap;
 use std::future::Future;
 use std::io;
 use std::time::Duration;
@@ -60,6 +62,10 @@ impl From<Bytes> for Pieces {
         Self { bytes: bytes.len() as u64, pieces: stream::iter([Ok(bytes)]).boxed() }
     }
 }
+
+/// The body of `GET /v1/stopped`.
+#[doc(hidden)]
+pub type StopReasons = BTreeMap<WorkloadName, String>;
 
 /// Routes by the token that they need.
 #[doc(hidden)]
@@ -134,6 +140,25 @@ pub trait Backend: Clone + Send + Sync + 'static {
     fn store_voters(&self, workload: &WorkloadName) -> impl Future<Output = Vec<NodeId>> + Send {
         let _ = workload;
         async { Vec::new() }
+    }
+    /// The first voters for a workload's new stores, optionally in different zones.
+    #[doc(hidden)]
+    fn first_voters(
+        &self,
+        workload: &WorkloadName,
+        _across_zones: bool,
+    ) -> impl Future<Output = Vec<NodeId>> + Send {
+        self.store_voters(workload)
+    }
+    /// The state of the stored data that this node monitors.
+    #[doc(hidden)]
+    fn voter_groups(&self) -> impl Future<Output = Vec<GroupView>> + Send {
+        async { Vec::new() }
+    }
+    /// The workloads that a revocation stopped, each with the reason.
+    #[doc(hidden)]
+    fn stop_reasons(&self) -> impl Future<Output = StopReasons> + Send {
+        async { StopReasons::new() }
     }
     /// How far the migration of a workload's store is on each node of this zone that runs it.
     fn migration(&self, _workload: &WorkloadName) -> impl Future<Output = Vec<MigrationView>> + Send {

@@ -122,7 +122,7 @@ async fn look<B: Backend>(backend: B, pictures: Arc<watch::Sender<Arc<Picture>>>
 
 async fn picture<B: Backend>(backend: &B) -> Picture {
     let at = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let (status, nodes, zones, workloads, mut instances, rollouts, links, beyond, paths) = tokio::join!(
+    let (status, nodes, zones, workloads, mut instances, rollouts, links, beyond, paths, groups, stopped) = tokio::join!(
         backend.status(),
         backend.nodes(),
         backend.zones(),
@@ -132,6 +132,8 @@ async fn picture<B: Backend>(backend: &B) -> Picture {
         backend.links(),
         backend.beyond(),
         backend.paths(),
+        backend.voter_groups(),
+        backend.stop_reasons(),
     );
     let mut things = BTreeMap::new();
     let mut add = |kind: &'static str, id: String, value: Value| {
@@ -146,6 +148,8 @@ async fn picture<B: Backend>(backend: &B) -> Picture {
     zones.iter().for_each(|zone| add("zone", zone.name.clone(), json!(zone)));
     workloads.iter().for_each(|workload| add("workload", workload.name.to_string(), json!(workload)));
     rollouts.iter().for_each(|rollout| add("rollout", rollout.workload.to_string(), json!(rollout)));
+    groups.iter().for_each(|group| add("store", group.workload.to_string(), json!(group)));
+    stopped.iter().for_each(|(name, reason)| add("stopped", name.to_string(), json!({ "reason": reason })));
     for link in &links {
         add("link", format!("{} {}", link.between.0, link.between.1), json!(link));
     }

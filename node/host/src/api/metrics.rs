@@ -2,6 +2,8 @@
 //! OpenMetrics for whoever asks for that, and otherwise in the one before. Names of workloads and nodes are
 //! labels, of a bounded number of them.
 
+mod stores;
+
 use super::backend::Backend;
 use super::error::ApiError;
 use super::finding::Level;
@@ -9,6 +11,7 @@ use super::message::QueueView;
 use super::paths::{PathKind, Paths};
 use super::server::Api;
 use super::types::{NodeView, Service, Status, WorkloadView};
+use super::voters::GroupView;
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use http::HeaderMap;
@@ -98,14 +101,15 @@ const COUNTERS: [Counter; 15] = [
 
 /// `GET /metrics`
 pub async fn metrics<B: Backend>(State(api): Api<B>, headers: HeaderMap) -> Result<Response, ApiError> {
-    let (status, nodes, workloads, queues, paths) = tokio::join!(
+    let (status, nodes, workloads, queues, paths, groups) = tokio::join!(
         api.backend.status(),
         api.backend.nodes(),
         api.backend.workloads(),
         api.backend.messages(),
-        api.backend.paths()
+        api.backend.paths(),
+        api.backend.voter_groups()
     );
-    let text = written(Figures { status, nodes, workloads, queues, paths })
+    let text = written(Figures { status, nodes, workloads, queues, paths, groups })
         .map_err(|e| ApiError::internal(e.to_string()))?;
     let accepts = headers.get(ACCEPT).and_then(|value| value.to_str().ok()).unwrap_or_default();
     let (text, version) = match accepts.contains("application/openmetrics-text") {
@@ -141,6 +145,7 @@ struct Figures {
     workloads: Vec<WorkloadView>,
     queues: Vec<QueueView>,
     paths: Paths,
+    groups: Vec<GroupView>,
 }
 
 type Labels = Vec<(&'static str, String)>;
@@ -153,6 +158,7 @@ impl Collector for Figures {
         self.members(&mut out)?;
         self.paths(&mut out)?;
         self.workloads(&mut out)?;
+        stores::write(&self.groups, &mut out)?;
         self.messages(&mut out)?;
         self.counters(&mut out)
     }

@@ -11,6 +11,9 @@
 //! | `GET /v1/zones` | a list of [`types::ZoneView`], the node's own first |
 //! | `GET /v1/workloads` | a list of [`types::WorkloadView`], deleted ones among them |
 //! | `GET /v1/workloads/{name}` | [`types::Describe`] |
+//! | `GET /v1/stopped` | an object with the reason for each workload that a revocation stopped |
+//! | `GET /v1/stores` | the voters, copies, health and size of all stored data, as `orbweave store ls -o json` prints them |
+//! | `GET /v1/stores/{name}` | the same for one workload or shared store |
 //! | `GET /v1/instances` | a list of [`types::InstanceView`] |
 //! | `GET /v1/messages` | a list of [`message::QueueView`]: what waits on this node |
 //! | `GET /v1/jobs` | a list of [`job::JobView`] |

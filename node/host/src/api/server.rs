@@ -316,12 +316,23 @@ async fn why<B: Backend>(
     Ok(Json(why).into_response())
 }
 
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Spread {
+    across_zones: Option<bool>,
+}
+
 async fn store_voters<B: Backend>(
     State(api): Api<B>,
     name: Result<Path<WorkloadName>, PathRejection>,
+    query: Result<Query<Spread>, QueryRejection>,
 ) -> Result<Response, ApiError> {
     let Path(name) = name.map_err(|e| ApiError::bad_request(e.body_text()))?;
-    Ok(Json(api.backend.store_voters(&name).await).into_response())
+    let voters = match query.map_err(|e| ApiError::bad_request(e.body_text()))?.across_zones {
+        Some(across_zones) => api.backend.first_voters(&name, across_zones).await,
+        None => api.backend.store_voters(&name).await,
+    };
+    Ok(Json(voters).into_response())
 }
 
 async fn migration<B: Backend>(

@@ -1,6 +1,7 @@
 //! What members do not agree on: versions of the program, and who has a route.
 
 use super::some_of;
+use crate::api::backend::StopReasons;
 use crate::api::finding::Finding;
 use crate::api::types::RouteConflict;
 use orbweave_core::messages::{MessageOptions, Queue};
@@ -34,6 +35,16 @@ pub fn conflict(conflict: &RouteConflict) -> Finding {
     let last = conflict.workloads.last().map_or("NAME", |name| name.as_str());
     let fix = format!("give {last} another host or path and deploy it again, or: orbweave delete {last}");
     Finding::warning("route", conflict_text(&conflict.route, &conflict.workloads), fix)
+}
+
+/// Workloads that a revocation stopped.
+pub(crate) fn stopped(reasons: &StopReasons) -> Option<Finding> {
+    let names: Vec<String> = reasons.keys().map(ToString::to_string).collect();
+    let first = names.first()?;
+    let what = format!("the revocation of a key stopped {}", some_of(&names));
+    let fix =
+        format!("deploy again, re-sign or delete; `orbweave describe {first}` has the key and the command");
+    Some(Finding::warning("stopped", what, fix))
 }
 
 /// Messages that fill most of the room that one publisher, or one peer, has on this node.

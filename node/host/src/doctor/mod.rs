@@ -12,6 +12,9 @@ pub mod mesh;
 #[doc(hidden)]
 pub mod pairs;
 pub(crate) mod paths;
+pub(crate) mod store_events;
+#[doc(hidden)]
+pub mod stores;
 
 use crate::api::finding::{Finding, Level};
 use std::cmp::Reverse;

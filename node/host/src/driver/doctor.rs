@@ -4,12 +4,14 @@
 use super::NodeHandle;
 use super::actor::wall_now;
 use super::network::{self, OTHER_MESH, diagnosis};
-use super::relay;
+use super::{relay, view};
+use crate::api::backend::StopReasons;
 use crate::api::event::{Event, EventKind};
 use crate::api::finding::Finding;
 use crate::api::types::RouteConflict;
+use crate::api::voters::GroupView;
 use crate::doctor::links::{Sight, Sought};
-use crate::doctor::{clock, disk, identity, links, mesh, paths, sorted};
+use crate::doctor::{clock, disk, identity, links, mesh, paths, sorted, stores};
 use futures::future::join_all;
 use minicbor::{Decode, Encode};
 use orbweave_core::Node;
@@ -65,6 +67,8 @@ struct Facts {
     /// The messages that wait here.
     queues: Vec<Queue>,
     is_scheduled: bool,
+    groups: Vec<GroupView>,
+    stopped: StopReasons,
 }
 
 impl Facts {
@@ -88,6 +92,8 @@ impl Facts {
             stationless: orbits.filter(|_| !has_site).map(|(name, _)| name.clone()).collect(),
             queues: node.message_queues(),
             is_scheduled,
+            stopped: view::stop_reasons(node),
+            groups: view::groups::monitored(node),
             down: down.map(|m| (m.node, m.info.socket_addresses())).collect(),
             troubles: node.troubles(),
             versions: others().map(|m| (m.name.clone(), m.info.version.clone())).collect(),
@@ -181,6 +187,8 @@ pub async fn findings(handle: &NodeHandle) -> Vec<Finding> {
         found.extend(links::unmet(&emulated.unmet(), &members, file));
         found.extend(handle.links_refusal().map(|why| links::unread(&why, file)));
     }
+    found.extend(mesh::stopped(&facts.stopped));
+    found.extend(stores::findings(&facts.groups));
     found.extend(links::stationless(&facts.stationless));
     found.extend(mesh::crowded(&facts.queues, facts.is_scheduled));
     // A link to a process that was killed lasts longer than what its watchers make of it.
@@ -278,13 +286,16 @@ pub async fn answer(handle: &NodeHandle, peer: NodeId) -> Word {
 
 /// Tells what is wrong as an event, once each time that it begins.
 pub async fn watch(handle: NodeHandle) {
+    tokio::spawn(handle.clone().watch_stores());
     let mut known = BTreeSet::new();
     loop {
         tokio::select! {
             () = tokio::time::sleep(LOOK) => {}
             () = handle.stopped() => return,
         }
-        let wrong: Vec<Finding> = findings(&handle).await.into_iter().filter(Finding::is_wrong).collect();
+        let mut wrong = findings(&handle).await;
+        // `watch_stores` reports those about stored data, each with its workload.
+        wrong.retain(|finding| finding.is_wrong() && !finding.code.starts_with(stores::CODE_PREFIX));
         wrong.iter().filter(|finding| !known.contains(&finding.code)).for_each(|new| handle.found(new));
         known = wrong.into_iter().map(|finding| finding.code).collect();
     }

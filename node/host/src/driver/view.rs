@@ -1,7 +1,10 @@
 //! From what the node reports to what the API and ingress say.
 
+pub mod groups;
+
 use super::UpOptions;
 use super::{explain, uses};
+use crate::api::backend::StopReasons;
 use crate::api::event::{Event, EventKind};
 use crate::api::types::{
     InstanceView, MemberCounts, NodeSettings, NodeState, NodeView, Phase, Ports, QuotaView, ReleaseView,
@@ -180,6 +183,15 @@ pub fn workloads(node: &Node) -> Vec<WorkloadView> {
     node.workloads().iter().map(|report| workload(node, report, &conflicts)).collect()
 }
 
+/// The workloads that a revocation stopped.
+pub fn stop_reasons(node: &Node) -> StopReasons {
+    let reason = |report: WorkloadReport| {
+        let reason = node.stop_reason(&report.name).filter(|_| !report.spec.deleted)?;
+        Some((report.name, reason.to_owned()))
+    };
+    node.workloads().into_iter().filter_map(reason).collect()
+}
+
 /// Another workload that has the route of one that is handed in, and that route in words.
 pub fn rival(node: &Node, name: &WorkloadName, route: Route) -> Option<(WorkloadName, String)> {
     route_table(node).rival(name, &http_route(route)).map(|(other, place)| (other.clone(), place))
@@ -315,7 +327,9 @@ pub fn release(release: &Release) -> ReleaseView {
 
 /// The routes for ingress.
 pub fn route_table(node: &Node) -> RouteTable {
-    RouteTable::new(node.routes().into_iter().map(route_entry)).with_down(node.down())
+    RouteTable::new(node.routes().into_iter().map(route_entry))
+        .with_down(node.down())
+        .with_caught_up(node.has_caught_up())
 }
 
 fn http_route(route: Route) -> HttpRoute {

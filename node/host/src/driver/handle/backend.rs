@@ -1,7 +1,7 @@
 //! A running node behind the admin API.
 
 use super::NodeHandle;
-use crate::api::backend::{Backend, Elsewhere, Pieces, Source};
+use crate::api::backend::{Backend, Elsewhere, Pieces, Source, StopReasons};
 use crate::api::error::ApiError;
 use crate::api::event::Event;
 use crate::api::finding::Finding;
@@ -12,14 +12,16 @@ use crate::api::paths::Paths;
 use crate::api::secret::{SecretView, SetSecret};
 use crate::api::sky::{LinkView, Sky};
 use crate::api::types::{
-    CallRequest, CallResponse, Describe, ExclusiveView, InstanceView, NodeView, Plan, QuotaView,
-    RouteConflict, Status, Why, WorkloadRollout, WorkloadView, ZoneContent, ZoneView,
+    CallRequest, CallResponse, Describe, InstanceView, NodeView, Plan, QuotaView, RouteConflict, Status, Why,
+    WorkloadRollout, WorkloadView, ZoneContent, ZoneView,
 };
 use crate::api::uses::MigrationView;
-use crate::driver::actor::Message;
+use crate::api::voters::GroupView;
+use crate::doctor::store_events::Tracker;
+use crate::driver::actor::{Message, wall_now};
 use crate::driver::{
-    asking, beyond, disk, doctor, explain, holders, migration, network, queues, relay, secrets, sky, stores,
-    uses, view, zones,
+    asking, beyond, disk, doctor, explain, holders, migration, network, queues, relay, secrets, sky, uses,
+    view, zones,
 };
 use crate::front;
 use bytes::Bytes;
@@ -34,6 +36,20 @@ use tokio::time::timeout;
 const EVENTS_DESCRIBED: usize = 50;
 /// A disk that has not taken a command by then takes no others for a while.
 const WRITTEN_WITHIN: Duration = Duration::from_secs(10);
+/// The interval at which the state of stored data is compared with the previous one.
+const STORES_COMPARED_EVERY: Duration = Duration::from_secs(1);
+
+impl NodeHandle {
+    /// Records events about stored data until the node stops.
+    pub(in crate::driver) async fn watch_stores(self) {
+        let mut tracker = Tracker::default();
+        while timeout(STORES_COMPARED_EVERY, self.stopped()).await.is_err() {
+            let Some(groups) = self.ask(view::groups::monitored).await else { return };
+            let events = tracker.update(&groups, self.id(), wall_now().0, self.0.parts.started.elapsed());
+            events.into_iter().for_each(|event| self.keep(event));
+        }
+    }
+}
 
 impl Backend for NodeHandle {
     async fn status(&self) -> Status {
@@ -146,10 +162,8 @@ impl Backend for NodeHandle {
                     partition: report.spec.partition,
                     messages: queues::topics(node, &name),
                     uses: uses::view(node, &name),
-                    exclusive: node
-                        .exclusive(&name)
-                        .map(|exclusive| ExclusiveView::of(exclusive, node.is_lent_as_said(&name))),
-                    stores: stores::view(node, &name),
+                    exclusive: view::groups::exclusive(node, &name),
+                    stores: view::groups::stores(node, &name),
                     rollout: explain::rollout(node, &name, &report.spec),
                     release: report.release.as_ref().ok().map(view::release),
                     instances: view::instances(node, &report),
@@ -178,6 +192,19 @@ impl Backend for NodeHandle {
     async fn store_voters(&self, workload: &WorkloadName) -> Vec<NodeId> {
         let name = workload.clone();
         self.ask(move |node| node.choose_store_voters(&name)).await.unwrap_or_default()
+    }
+
+    async fn first_voters(&self, workload: &WorkloadName, across_zones: bool) -> Vec<NodeId> {
+        let name = workload.clone();
+        self.ask(move |node| node.first_voters(&name, across_zones)).await.unwrap_or_default()
+    }
+
+    async fn voter_groups(&self) -> Vec<GroupView> {
+        self.ask(view::groups::monitored).await.unwrap_or_default()
+    }
+
+    async fn stop_reasons(&self) -> StopReasons {
+        self.ask(view::stop_reasons).await.unwrap_or_default()
     }
 
     async fn migration(&self, workload: &WorkloadName) -> Vec<MigrationView> {

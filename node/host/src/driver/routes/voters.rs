@@ -1,8 +1,35 @@
 //! The voters of stores and exclusive work.
 
+use crate::api::error::ApiError;
+use crate::api::voters::GroupView;
 use crate::driver::NodeHandle;
-use axum::Router;
+use crate::driver::view::groups;
+use axum::extract::rejection::PathRejection;
+use axum::extract::{Path, State};
+use axum::routing::get;
+use axum::{Json, Router};
+use orbweave_model::uses::SharedName;
 
 pub fn reading() -> Router<NodeHandle> {
-    Router::new()
+    Router::new().route("/v1/stores", get(all)).route("/v1/stores/{name}", get(one))
+}
+
+fn stopping() -> ApiError {
+    ApiError::unavailable("the node is stopping")
+}
+
+async fn all(State(handle): State<NodeHandle>) -> Result<Json<Vec<GroupView>>, ApiError> {
+    handle.ask(groups::all).await.map(Json).ok_or_else(stopping)
+}
+
+async fn one(
+    State(handle): State<NodeHandle>,
+    name: Result<Path<String>, PathRejection>,
+) -> Result<Json<GroupView>, ApiError> {
+    let Path(name) = name.map_err(|e| ApiError::bad_request(e.body_text()))?;
+    let workload = SharedName::parse_owner(&name).map_err(ApiError::bad_request)?;
+    let group = handle.ask(move |node| groups::one(node, &workload)).await.ok_or_else(stopping)?;
+    let missing =
+        || ApiError::not_found(format!("{name} has no data in the mesh")).fix("see `orbweave store ls`");
+    group.map(Json).ok_or_else(missing)
 }

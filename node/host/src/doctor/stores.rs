@@ -1,0 +1,345 @@
+//! Findings about replicated data: missing copies, lost quorums, lost objects and full stores.
+
+use super::some_of;
+use crate::api::finding::{Finding, Level};
+use crate::api::voters::{GroupKind, GroupView, Health, Obstacle, UsageView, VoterState, VoterView};
+use orbweave_input::words::bytes;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The code of too few copies on a mesh that is too small for more. It does not make `doctor` fail.
+pub const SINGLE_COPY: &str = "store-single-copy";
+/// The prefix of all codes here.
+pub const CODE_PREFIX: &str = "store-";
+
+/// Findings of one code that are listed one by one. One dead node can affect every store.
+const LISTED_MAX: usize = 5;
+
+/// The findings about all groups, limited in number.
+pub fn findings(groups: &[GroupView]) -> Vec<Finding> {
+    let mut by_code = BTreeMap::<String, Vec<Finding>>::new();
+    for finding in groups.iter().flat_map(|group| problems(group).into_iter().chain(progress(group))) {
+        by_code.entry(finding.code.clone()).or_default().push(finding);
+    }
+    let mut found = Vec::new();
+    for mut alike in by_code.into_values() {
+        let rest = alike.split_off(alike.len().min(LISTED_MAX));
+        found.extend(alike);
+        found.extend(rest.first().map(|first| Finding {
+            what: format!("the same applies to the data of {} more ({})", rest.len(), first.code),
+            fix: first.is_wrong().then(|| "see `orbweave store ls`".to_owned()),
+            ..first.clone()
+        }));
+    }
+    found.extend(old_voters(groups));
+    if !groups.is_empty() && found.iter().all(|finding| finding.level == Level::Ok) {
+        found.push(Finding::ok("store-copies", "all stored data has all its copies"));
+    }
+    found
+}
+
+/// The problems of one group, the worst first.
+pub fn problems(group: &GroupView) -> Vec<Finding> {
+    let full = group.stores.iter().filter(|store| store.is_nearly_full() && !group.deleted);
+    let full = full.map(|store| nearly_full(group, store));
+    let mut found: Vec<Finding> = copies(group).into_iter().chain(lost_objects(group)).chain(full).collect();
+    found.sort_by_key(|finding| std::cmp::Reverse(finding.level));
+    found
+}
+
+/// The group's data as the subject of a sentence.
+pub fn subject(group: &GroupView) -> String {
+    match group.kind {
+        _ if group.deleted => format!("the kept data of {}", group.name),
+        GroupKind::Stores => format!("the data of {}", group.name),
+        GroupKind::Shared => format!("the store {}", group.name),
+        GroupKind::Exclusive => format!("the exclusive work {}", group.name),
+    }
+}
+
+/// The names of the voters that pass a test.
+pub(crate) fn names(voters: &[VoterView], test: impl Fn(&VoterView) -> bool) -> Vec<String> {
+    voters.iter().filter(|voter| test(voter)).map(|voter| voter.name.clone()).collect()
+}
+
+/// A missing copy, a lost quorum, or a copy that stays on a drained node.
+pub(crate) fn copies(group: &GroupView) -> Option<Finding> {
+    let (subject, copies, wanted) = (subject(group), group.copies, group.wanted);
+    let missing = group.voters.iter().filter(|voter| voter.state != VoterState::Ready);
+    let missing: Vec<String> =
+        missing.map(|voter| format!("{} is {}", voter.name, voter.state_text())).collect();
+    let missing = missing.join("; ");
+    let (why, fix) = match (&group.change, group.obstacle) {
+        (_, Some(obstacle)) => (format!(", and {obstacle}"), advice(group, obstacle)),
+        (Some(change), None) => {
+            (format!(", and a change of voters is at {} %", change.percent()), wait(group))
+        }
+        (None, None) => (String::new(), wait(group)),
+    };
+    match group.health {
+        Health::Unavailable => {
+            let what = format!(
+                "{subject} has no quorum, so its operations fail: {copies} of {} voters ready ({missing})",
+                group.voters.len()
+            );
+            let is_copying = group.voters.iter().filter(|voter| voter.state == VoterState::Copying).count();
+            let is_temporary = copies + is_copying > group.voters.len() / 2;
+            let fix = if is_temporary { wait(group) } else { advice(group, Obstacle::NoQuorum) };
+            Some(Finding::error("store-quorum", what, fix))
+        }
+        Health::Degraded => {
+            let what = format!("{subject} has {copies} of {wanted} copies ({missing}){why}");
+            Some(Finding::warning("store-degraded", what, fix))
+        }
+        Health::Unreplicated => {
+            let on = some_of(&names(&group.voters, |_| true));
+            let count = if copies == 1 { "a single copy".to_owned() } else { format!("{copies} copies") };
+            let is_expected = group.obstacle == Some(Obstacle::NoSpareNode) || copies >= wanted;
+            let code = if is_expected { SINGLE_COPY } else { "store-unreplicated" };
+            Some(Finding::warning(code, format!("{subject} has only {count}, on {on}{why}"), fix))
+        }
+        Health::Healthy => {
+            let drained = names(&group.voters, |voter| voter.drained);
+            match group.obstacle? {
+                Obstacle::Maintenance => None,
+                // `old_voters` reports this once for all groups.
+                Obstacle::VotersTooOld if drained.is_empty() => None,
+                Obstacle::HistoryFull if drained.is_empty() => Some(Finding::warning(
+                    "store-history",
+                    format!("{subject} cannot change its voters{why}"),
+                    fix,
+                )),
+                _ if drained.is_empty() => None,
+                _ => {
+                    let what =
+                        format!("{subject} still has a copy on the drained {}{why}", some_of(&drained));
+                    Some(Finding::warning("store-drained", what, fix))
+                }
+            }
+        }
+    }
+}
+
+fn wait(group: &GroupView) -> String {
+    format!("wait for the mesh to finish copying: `orbweave voters {}` shows the progress", group.name)
+}
+
+/// How to remove an obstacle.
+pub(crate) fn advice(group: &GroupView, obstacle: Obstacle) -> String {
+    let name = &group.name;
+    let unreachable = names(&group.voters, |voter| voter.state == VoterState::Unreachable);
+    let start = (!unreachable.is_empty())
+        .then(|| format!("start {} again (`orbweave up -d` there)", some_of(&unreachable)));
+    let start_or = start.as_ref().map(|start| format!("{start}, or ")).unwrap_or_default();
+    match obstacle {
+        Obstacle::NoSpareNode => {
+            let nodes = if group.voters.len() == 1 { "until there are three" } else { "as a replacement" };
+            let zone = if group.kind == GroupKind::Exclusive { " to the voters' zone" } else { "" };
+            format!(
+                "{start_or}add nodes{zone} {nodes}: `orbweave ticket create` here, then `orbweave join TICKET -d` there"
+            )
+        }
+        Obstacle::WaitingForVoter => {
+            format!(
+                "{start_or}wait for the automatic replacement, or replace it now: orbweave voters {name} --replace"
+            )
+        }
+        Obstacle::Maintenance => {
+            let drained = names(&group.voters, |voter| voter.drained);
+            let node = drained.first().map_or("NODE", String::as_str);
+            format!(
+                "finish the maintenance and run `orbweave uncordon {node}`, or move the data: orbweave drain {node}"
+            )
+        }
+        Obstacle::VotersTooOld => {
+            format!("{start_or}{}", upgrade(&names(&group.voters, |voter| voter.too_old)))
+        }
+        Obstacle::NoQuorum => {
+            let lost = match group.copies {
+                0 => format!(
+                    "delete the data (`orbweave delete {name} --data`), deploy again and import an export"
+                ),
+                _ => format!("rebuild from the surviving copy: orbweave store recover {name}"),
+            };
+            match start {
+                Some(start) => format!("{start}, or repair the network; if that is impossible, {lost}"),
+                None => lost,
+            }
+        }
+        Obstacle::HistoryFull => format!("deploy {} again", group.users.first().unwrap_or(&group.workload)),
+        Obstacle::Unknown => "run this command with the node's own version of orbweave".to_owned(),
+    }
+}
+
+fn upgrade(nodes: &[String]) -> String {
+    let nodes = if nodes.is_empty() { "the voters".to_owned() } else { some_of(nodes) };
+    format!("install this version on {nodes}, then run `orbweave down` there and `orbweave up -d` there")
+}
+
+/// A change of voters that is no problem in itself.
+fn progress(group: &GroupView) -> Option<Finding> {
+    let change = group.change.as_ref().filter(|_| group.health == Health::Healthy)?;
+    let to = some_of(&names(&change.to, |_| true));
+    Some(Finding::ok(
+        "store-change",
+        format!("{} is moving to {to}: {} % copied", subject(group), change.percent()),
+    ))
+}
+
+pub(crate) fn lost_objects(group: &GroupView) -> Option<Finding> {
+    let what = format!("{} lists {} object(s) whose bytes no voter has", subject(group), group.lost_objects);
+    let fix = "write them again or delete them, or restore them from an export with `orbweave store import`";
+    (group.lost_objects > 0).then(|| Finding::error("store-lost-objects", what, fix))
+}
+
+pub(crate) fn nearly_full(group: &GroupView, store: &UsageView) -> Finding {
+    let (kind, items) = if store.container { ("container", "objects") } else { ("store", "keys") };
+    let subject = match group.kind {
+        GroupKind::Stores => format!("the {kind} {:?} of {}", store.name, group.name),
+        GroupKind::Shared => format!("the {kind} {}", group.name),
+        GroupKind::Exclusive => format!("the store of {}", group.name),
+    };
+    let (fill, limit) = (store.fill_percent().unwrap_or(0), bytes(store.bytes_max.unwrap_or(0)));
+    let what =
+        format!("{subject} is {fill} % full ({} of {limit}); writes fail at the limit", bytes(store.bytes));
+    let fix = match group.kind {
+        GroupKind::Exclusive => format!("delete {items}"),
+        _ => format!("delete {items}, or raise its size in the manifest (`mesh: SIZE`) and deploy again"),
+    };
+    Finding::warning("store-full", what, fix)
+}
+
+/// Voters whose release cannot take part in automatic replacement.
+pub fn old_voters(groups: &[GroupView]) -> Option<Finding> {
+    let nodes: BTreeSet<String> =
+        groups.iter().flat_map(|group| names(&group.voters, |v| v.too_old)).collect();
+    let nodes: Vec<String> = nodes.into_iter().collect();
+    let affected = groups.iter().filter(|group| group.voters.iter().any(|voter| voter.too_old));
+    let affected: Vec<String> = affected.map(|group| group.name.clone()).collect();
+    let what = format!(
+        "the release on {} is too old for the automatic replacement of the voters of {}",
+        some_of(&nodes),
+        some_of(&affected)
+    );
+    (!nodes.is_empty()).then(|| Finding::warning("store-old-voter", what, upgrade(&nodes)))
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+    use crate::api::voters::{ChangeView, VoterSet};
+    use orbweave_model::{Namespace, NodeId};
+
+    /// A voter for each letter. An upper-case letter is an unreachable one.
+    pub fn voters(letters: &str) -> Vec<VoterView> {
+        let voter = |letter: u8| VoterView {
+            id: NodeId([letter.to_ascii_lowercase(); 32]),
+            name: char::from(letter.to_ascii_lowercase()).to_string(),
+            zone: None,
+            state: if letter.is_ascii_uppercase() { VoterState::Unreachable } else { VoterState::Ready },
+            percent: None,
+            drained: false,
+            too_old: false,
+        };
+        letters.bytes().map(voter).collect()
+    }
+
+    pub fn group(letters: &str, health: Health, obstacle: Option<Obstacle>) -> GroupView {
+        GroupView {
+            workload: "ledger".parse().unwrap(),
+            name: "ledger".to_owned(),
+            namespace: Namespace::default(),
+            kind: GroupKind::Stores,
+            deleted: false,
+            users: Vec::new(),
+            set: VoterSet::default(),
+            voters: voters(letters),
+            copies: letters.bytes().filter(u8::is_ascii_lowercase).count(),
+            wanted: 3,
+            health,
+            change: None,
+            obstacle,
+            stores: Vec::new(),
+            lost_objects: 0,
+        }
+    }
+
+    pub fn copying(from: &GroupView, letters: &str, percent: u8) -> ChangeView {
+        let mut to = voters(letters);
+        let last = to.last_mut().unwrap();
+        (last.state, last.percent) = (VoterState::Copying, Some(percent));
+        ChangeView { from: from.voters.iter().map(|voter| voter.id).collect(), to, decided: false }
+    }
+
+    pub fn filled(bytes: u64) -> Vec<UsageView> {
+        vec![UsageView {
+            name: "default".to_owned(),
+            container: false,
+            keys: 1,
+            bytes,
+            bytes_max: Some(1_000),
+        }]
+    }
+
+    fn only(group: GroupView) -> Finding {
+        let mut found = findings(&[group]);
+        assert_eq!(found.len(), 1, "{found:?}");
+        found.remove(0)
+    }
+
+    #[test]
+    fn recovery_is_advised_only_with_a_surviving_copy_and_no_quorum_in_sight() {
+        let lost = only(group("ABc", Health::Unavailable, Some(Obstacle::NoQuorum)));
+        assert_eq!((lost.code.as_str(), lost.level), ("store-quorum", Level::Error));
+        let fix = lost.fix.unwrap();
+        assert!(
+            fix.starts_with("start a and b again") && fix.ends_with("orbweave store recover ledger"),
+            "{fix}"
+        );
+        assert!(!only(group("ABC", Health::Unavailable, None)).fix.unwrap().contains("recover"));
+        let mut catching_up = group("ABc", Health::Unavailable, None);
+        catching_up.voters[0].state = VoterState::Copying;
+        assert!(only(catching_up).fix.unwrap().starts_with("wait"));
+    }
+
+    #[test]
+    fn a_single_copy_is_expected_only_without_spare_nodes() {
+        assert_eq!(only(group("a", Health::Unreplicated, Some(Obstacle::NoSpareNode))).code, SINGLE_COPY);
+        assert_eq!(
+            only(group("a", Health::Unreplicated, Some(Obstacle::HistoryFull))).code,
+            "store-unreplicated"
+        );
+    }
+
+    #[test]
+    fn a_healthy_group_reports_progress_fill_lost_objects_and_stuck_copies() {
+        let healthy = group("abc", Health::Healthy, None);
+        assert!(!only(GroupView { stores: filled(899), ..healthy.clone() }).is_wrong());
+        assert!(only(GroupView { stores: filled(900), ..healthy.clone() }).what.contains("90 % full"));
+        assert!(!only(GroupView { stores: filled(900), deleted: true, ..healthy.clone() }).is_wrong());
+        assert_eq!(only(GroupView { lost_objects: 2, ..healthy.clone() }).level, Level::Error);
+        let moving = findings(&[GroupView { change: Some(copying(&healthy, "abd", 40)), ..healthy.clone() }]);
+        assert_eq!(
+            moving[0],
+            Finding::ok("store-change", "the data of ledger is moving to a, b and d: 40 % copied")
+        );
+        let mut drained = GroupView { obstacle: Some(Obstacle::Maintenance), ..healthy };
+        drained.voters[1].drained = true;
+        assert!(!only(drained.clone()).is_wrong());
+        assert_eq!(
+            only(GroupView { obstacle: Some(Obstacle::NoSpareNode), ..drained }).code,
+            "store-drained"
+        );
+    }
+
+    #[test]
+    fn many_affected_groups_yield_few_findings() {
+        let mut degraded = group("abC", Health::Degraded, Some(Obstacle::WaitingForVoter));
+        degraded.voters[0].too_old = true;
+        let groups: Vec<_> =
+            (0..100).map(|n| GroupView { name: format!("w{n}"), ..degraded.clone() }).collect();
+        let found = findings(&groups);
+        assert_eq!(found.len(), LISTED_MAX + 2);
+        assert!(found[LISTED_MAX].what.contains("95 more") && found[LISTED_MAX].is_wrong());
+        assert!(found[LISTED_MAX + 1].what.starts_with("the release on a is too old"));
+    }
+}

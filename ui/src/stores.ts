@@ -1,0 +1,68 @@
+// The state of stored data, formatted for display.
+
+import type { Shape } from "./shape";
+import type { ChangeView, GroupView, UsageView, VoterView } from "./types";
+import { bytes, count } from "./words";
+
+/** The fill from which a store counts as nearly full, as in `orbweave doctor`. */
+const NEARLY_FULL_PERCENT = 90;
+const SEVERITY: Shape[] = ["error", "warning", "busy", "away", "well"];
+
+/** The progress of the slowest new voter, in percent. */
+export function progress(change: ChangeView): number {
+  return Math.min(100, ...change.to.map(({ percent }) => percent ?? 100));
+}
+
+function fill(store: UsageView): number {
+  return store.bytesMax ? Math.floor((store.bytes * 100) / store.bytesMax) : 0;
+}
+
+/** The fill of the fullest store, if it is nearly full. */
+function nearlyFull(group: GroupView): number | undefined {
+  const most = Math.max(0, ...group.stores.map(fill));
+  return most >= NEARLY_FULL_PERCENT && !group.deleted ? most : undefined;
+}
+
+export function groupShape(group: GroupView): Shape {
+  if (group.health === "unavailable" || group.lostObjects > 0) return "error";
+  if (group.health !== "healthy" || nearlyFull(group)) return "warning";
+  return group.change ? "busy" : "well";
+}
+
+export function groupState(group: GroupView): string {
+  const full = nearlyFull(group);
+  return [
+    group.health === "unavailable" ? "no quorum" : group.health,
+    group.change && `moving (${progress(group.change)} %)`,
+    full && `${full} % full`,
+    group.lostObjects > 0 && `${count(group.lostObjects, "object")} lost`,
+  ]
+    .filter(Boolean)
+    .join(", ");
+}
+
+export function worstFirst(groups: GroupView[]): GroupView[] {
+  const rank = (group: GroupView) => SEVERITY.indexOf(groupShape(group));
+  return [...groups].sort(
+    (a, b) => rank(a) - rank(b) || a.name.localeCompare(b.name, "en", { numeric: true }),
+  );
+}
+
+export function voterShape({ state }: VoterView): Shape {
+  return state === "ready" ? "well" : state === "copying" ? "busy" : "error";
+}
+
+export function voterState({ state, percent, drained, tooOld }: VoterView): string {
+  return [
+    state === "copying" ? `copying ${percent ?? 0} %` : state,
+    drained && "drained",
+    tooOld && "old release",
+  ]
+    .filter(Boolean)
+    .join(", ");
+}
+
+export function usage(store: UsageView): string {
+  const limit = store.bytesMax ? ` of ${bytes(store.bytesMax)} (${fill(store)} %)` : "";
+  return `${count(store.keys, store.container ? "object" : "key")}, ${bytes(store.bytes)}${limit}`;
+}
