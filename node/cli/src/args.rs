@@ -3,8 +3,10 @@
 mod compile;
 mod folder;
 mod job;
+pub(crate) mod line;
 mod network;
 mod node;
+mod node_flags;
 mod quota;
 mod trust;
 mod uses;
@@ -15,6 +17,7 @@ pub use folder::{AssetArg, FolderArg};
 pub use job::*;
 pub use network::RelayLimit;
 pub use node::{Forget, InterfaceArg, NodeArgs, PeerArg, ZoneArg};
+pub(crate) use node_flags::{Delay, ForgetFlag, NodeFlags};
 pub use quota::{QuotaCommand, QuotaListArgs, QuotaRemoveArgs, QuotaSetArgs};
 pub use trust::{GrantArgs, RevokeArgs};
 pub use uses::*;
@@ -29,6 +32,7 @@ use orbweave_host::state_dir::StateDir;
 use orbweave_input::component::registry::PlainHttp;
 use orbweave_input::manifest::SchemaOf;
 use orbweave_input::manifest::quantity::Span;
+use orbweave_model::uses::SharedName;
 use orbweave_model::{MeshId, WorkloadName};
 use orbweave_trust::Ticket;
 use std::net::SocketAddr;
@@ -128,7 +132,7 @@ pub enum Command {
     Plan(PlanArgs),
     /// Change the number of replicas of a workload
     Scale(ScaleArgs),
-    /// Tell which nodes lend exclusive work, or have others do it
+    /// Show or replace the voters of a store or of exclusive work
     Voters(VotersArgs),
     /// Follow a change, stop it, go on with it, or take it back
     #[command(subcommand)]
@@ -147,7 +151,7 @@ pub enum Command {
     Job(JobCommand),
     /// Take a node out of service: it takes nothing new
     Cordon(CordonArgs),
-    /// Take a node out of service, and hand what it holds to others
+    /// Take a node out of service, and move its replicas, messages and data to other nodes
     Drain(DrainArgs),
     /// Take a node back into service
     Uncordon(CordonArgs),
@@ -337,8 +341,8 @@ fn pair(text: &str) -> Result<(String, String), String> {
 /// `delete`
 #[derive(Debug, Args)]
 pub struct DeleteArgs {
-    /// The workload, or an application with all of its workloads; several are possible
-    #[arg(required_unless_present = "file", value_name = "NAME")]
+    /// Workloads, applications, or shared stores (shared:NAME[.NAMESPACE], with --data)
+    #[arg(required_unless_present = "file", value_name = "NAME", value_parser = SharedName::parse_owner)]
     pub names: Vec<WorkloadName>,
     /// What this manifest describes, as it was deployed
     #[arg(short, long, value_name = "FILE", conflicts_with = "names")]

@@ -3,7 +3,7 @@
 //! The child says one line on its standard output when it is up: its status. If the
 //! pipe closes without that line, the child has ended, and what it wrote tells why.
 
-use super::args::{NodeArgs, UpArgs};
+use super::args::{NodeArgs, NodeFlags, UpArgs};
 use super::failure::Failure;
 use super::output;
 use super::up::{put_in_order, told, warn_of_files};
@@ -20,7 +20,7 @@ use tokio::process::{Child, Command};
 const LOG_TAIL_BYTES: u64 = 4 * 1024;
 
 /// Starts the node in the background and returns once it answers.
-pub async fn run(dir: &StateDir, args: &UpArgs) -> Result<(), Failure> {
+pub async fn run(dir: &StateDir, args: &UpArgs, flags: &NodeFlags) -> Result<(), Failure> {
     membership::require_mesh(dir)?;
     membership::note_lost_store(dir);
     dir.create()?;
@@ -36,7 +36,7 @@ pub async fn run(dir: &StateDir, args: &UpArgs) -> Result<(), Failure> {
     let log = OpenOptions::new().create(true).append(true).mode(0o600).open(&path);
     let mut log = log.map_err(io_error("write", &path))?;
     let before = log.seek(SeekFrom::End(0)).map_err(io_error("write", &path))?;
-    let mut child = start(dir, args, log)?;
+    let mut child = start(dir, args, flags, log)?;
     match first_line(&mut child).await {
         Some(status) => output::say(&format!(
             "{}  process       {}\n  log           {}\n",
@@ -54,7 +54,7 @@ pub async fn run(dir: &StateDir, args: &UpArgs) -> Result<(), Failure> {
     }
 }
 
-fn start(dir: &StateDir, args: &NodeArgs, log: File) -> Result<Child, Failure> {
+fn start(dir: &StateDir, args: &NodeArgs, flags: &NodeFlags, log: File) -> Result<Child, Failure> {
     let program =
         std::env::current_exe().map_err(|e| Failure::new(format!("cannot find this program: {e}")))?;
     Command::new(&program)
@@ -62,6 +62,7 @@ fn start(dir: &StateDir, args: &NodeArgs, log: File) -> Result<Child, Failure> {
         .arg(dir.path())
         .args(["up", "--detached"])
         .args(args.to_args())
+        .args(flags.to_args())
         // What it keeps open must not hold a file system that the user wants to leave.
         .current_dir("/")
         .stdin(Stdio::null())

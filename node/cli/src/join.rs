@@ -1,7 +1,7 @@
 //! `join`: shows a ticket to the node that issued it, keeps what comes back, runs the node.
 //! So does a member that lost a part of what makes it one, and stays the node that it was.
 
-use super::args::{JoinArgs, PeerArg, UpArgs};
+use super::args::{JoinArgs, NodeFlags, PeerArg, UpArgs};
 use super::failure::Failure;
 use super::join_failure;
 use super::settings::Settings;
@@ -19,7 +19,7 @@ use orbweave_trust::{Authority, Certificate, Genesis, SecretKey, Strict, Ticket}
 use std::net::SocketAddr;
 
 /// Joins the ticket's mesh, unless the directory is a member of it already, and runs.
-pub async fn run(dir: StateDir, args: JoinArgs) -> Result<(), Failure> {
+pub async fn run(dir: StateDir, args: JoinArgs, flags: &NodeFlags) -> Result<(), Failure> {
     let JoinArgs { ticket, name, new_key, mut up } = args;
     dir.create()?;
     let lock = dir.lock()?;
@@ -33,13 +33,13 @@ pub async fn run(dir: StateDir, args: JoinArgs) -> Result<(), Failure> {
         );
     } else {
         still_good(&ticket)?;
-        first_known(&dir, &up)?;
+        first_known(&dir, &up, flags)?;
         if std::mem::take(&mut up.fresh_store) {
             remedy::put_store_aside(&dir)?;
         }
         // A ticket that is used for a node which then cannot start is lost, and the name is set.
         let becomes_another = new_key || is_lost(&dir, lack.as_ref())?;
-        up::can_start(&dir, &up, becomes_another)?;
+        up::can_start_with(&dir, &up, flags, becomes_another)?;
         // Kept before it is shown: whoever comes again with the same key uses the ticket once.
         let node = dir.key_or_new(if becomes_another { KeyFile::NextNode } else { KeyFile::Node })?;
         let name = name.unwrap_or_else(|| membership::node_name(node.node_id()));
@@ -47,7 +47,7 @@ pub async fn run(dir: StateDir, args: JoinArgs) -> Result<(), Failure> {
             Some(Lack::Mesh | Lack::Genesis(_)) => membership::left_over(&dir, ticket.mesh, &node),
             _ => None,
         };
-        let peers = Settings::remembered(&dir)?.told(&up.node).peers.unwrap_or_default();
+        let peers = Settings::remembered(&dir)?.told(&up.node, flags).peers.unwrap_or_default();
         let addresses = addresses(&ticket, &peers).await;
         let answer = admitted(&node, &ticket, &addresses, old, name.as_str()).await;
         let answer = answer.map_err(|error| join_failure::explain(&ticket, &error))?;
@@ -62,7 +62,7 @@ pub async fn run(dir: StateDir, args: JoinArgs) -> Result<(), Failure> {
     }
     // The process that runs the node takes it for itself.
     drop(lock);
-    if up.detach { daemon::run(&dir, &up).await } else { up::foreground(dir, up).await }
+    if up.detach { daemon::run(&dir, &up, flags).await } else { up::foreground_with(dir, up, flags).await }
 }
 
 /// Whether the node's key is gone for good, or was on its way to be replaced when the power went.
@@ -121,8 +121,8 @@ async fn admitted(
 
 /// A node on scheduled links waits to be called, by members that know its record: first it
 /// has to be known.
-fn first_known(dir: &StateDir, up: &UpArgs) -> Result<(), Failure> {
-    let told = Settings::remembered(dir)?.told(&up.node);
+fn first_known(dir: &StateDir, up: &UpArgs, flags: &NodeFlags) -> Result<(), Failure> {
+    let told = Settings::remembered(dir)?.told(&up.node, flags);
     let plan = told.contacts.as_deref().map(contacts::read).transpose().map_err(Failure::new)?;
     if plan.is_some_and(|plan| plan.is_scheduled()) {
         return Err(Failure::new("a node with an orbit or passes is called by those that know it, and nobody does yet")

@@ -13,6 +13,7 @@ pub mod demo;
 mod deploy;
 mod describe;
 mod doctor;
+mod drain;
 mod failure;
 mod follow;
 mod former;
@@ -35,6 +36,7 @@ mod output;
 mod parse;
 mod paths;
 mod plan;
+mod progress;
 mod provider;
 mod push;
 mod quota;
@@ -47,6 +49,10 @@ mod secret;
 mod settings;
 mod silence;
 mod status;
+mod store;
+mod store_data;
+mod store_list;
+mod store_recover;
 mod support;
 mod tail;
 #[cfg(test)]
@@ -67,7 +73,7 @@ pub use failure::Failure;
 pub use orbweave_input::component::interfaces;
 pub use up::UpOptions;
 
-use clap::CommandFactory;
+use args::line::{self, Action, AddedCommand, Line};
 use orbweave_host::api::Client;
 use orbweave_host::state_dir::StateDir;
 use std::ffi::OsString;
@@ -77,50 +83,65 @@ use std::process::ExitCode;
 /// Reads the command line, does what it says, and prints the error if there is one.
 pub fn run() -> ExitCode {
     let words: Vec<OsString> = std::env::args_os().collect();
-    let cli = parse::read(&words).unwrap_or_else(|error| error.exit());
-    match execute(cli) {
+    let line = parse::read(&words).unwrap_or_else(|error| error.exit());
+    match execute(line) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => failure::report(&failure),
     }
 }
 
-fn execute(cli: Cli) -> Result<(), Failure> {
-    let runtime = match &cli.command {
-        Command::Up(_) | Command::Join(_) | Command::Demo(_) => tokio::runtime::Builder::new_multi_thread(),
+fn execute(line: Line) -> Result<(), Failure> {
+    let runtime = match &line.action {
+        Action::Released(command, _)
+            if matches!(**command, Command::Up(_) | Command::Join(_) | Command::Demo(_)) =>
+        {
+            tokio::runtime::Builder::new_multi_thread()
+        }
         _ => tokio::runtime::Builder::new_current_thread(),
     }
     .enable_all()
     .build()
     .map_err(|e| Failure::new(format!("cannot start: {e}")))?;
-    let done = runtime.block_on(dispatch(cli));
+    let done = runtime.block_on(dispatch(line));
     // What still blocks in a thread (a file, a lock) is not waited for.
     runtime.shutdown_background();
     done
 }
 
-async fn dispatch(cli: Cli) -> Result<(), Failure> {
-    let Cli { global, command } = cli;
-    match command {
-        Command::Schema { kind } => return output::say(&orbweave_input::manifest::schema_text(kind)),
-        Command::Completion { shell } => {
-            let mut script = Vec::new();
-            clap_complete::generate(shell, &mut Cli::command(), "orbweave", &mut script);
-            return output::say_bytes(&script);
-        }
-        Command::Demo(args) => return crate::demo::run(args).await.map_err(Failure::new),
-        _ => {}
-    }
+fn state_dir(global: &args::GlobalArgs) -> Result<StateDir, Failure> {
     let dir = StateDir::locate(global.dir.clone())?;
     let usual = std::env::var_os("ORBWEAVE_DIR").map(PathBuf::from);
     if global.dir.is_some() && global.dir != usual {
         advice::is_for(dir.path());
     }
+    Ok(dir)
+}
+
+async fn dispatch(Line { global, action }: Line) -> Result<(), Failure> {
+    let (command, flags) = match action {
+        Action::Released(command, flags) => (*command, flags),
+        Action::Added(AddedCommand::Store(command)) => {
+            let dir = state_dir(&global)?;
+            return store::run(&global.client(&dir)?, &dir, command).await;
+        }
+    };
+    match command {
+        Command::Schema { kind } => return output::say(&orbweave_input::manifest::schema_text(kind)),
+        Command::Completion { shell } => {
+            let mut script = Vec::new();
+            clap_complete::generate(shell, &mut line::command(), "orbweave", &mut script);
+            return output::say_bytes(&script);
+        }
+        Command::Demo(args) => return crate::demo::run(args).await.map_err(Failure::new),
+        _ => {}
+    }
+    let dir = state_dir(&global)?;
     let client = || -> Result<Client, Failure> { global.client(&dir) };
     match command {
         Command::Init(args) => init::run(&dir, args),
-        Command::Up(args) if args.detach => daemon::run(&dir, &args).await,
-        Command::Up(args) => up::foreground(dir, args).await,
-        Command::Join(args) => join::run(dir, args).await,
+        Command::Up(args) if args.detach => daemon::run(&dir, &args, &flags.node).await,
+        Command::Up(args) => up::foreground_with(dir, args, &flags.node).await,
+        Command::Join(args) => join::run(dir, args, &flags.node).await,
         Command::Ticket(args) => ticket::run(&client()?, args).await,
         Command::Deploy(args) => deploy::run(&client()?, &dir, args).await,
         Command::Sign(args) => release::run(&dir, args).await,
@@ -135,16 +156,16 @@ async fn dispatch(cli: Cli) -> Result<(), Failure> {
         Command::Why(args) => why::run(&client()?, args).await,
         Command::Plan(args) => plan::run(&client()?, &dir, args).await,
         Command::Scale(args) => scale::run(&client()?, &dir, args).await,
-        Command::Voters(args) => voters::run(&client()?, &dir, args).await,
+        Command::Voters(args) => voters::run(&client()?, &dir, args, flags.read()?).await,
         Command::Rollout(command) => rollout::run(&client()?, &dir, command).await,
         Command::Quota(command) => quota::run(&client()?, &dir, command).await,
         Command::Secret(command) => secret::run(&client()?, &dir, command).await,
         Command::Provider(command) => provider::run(&client()?, &dir, command).await,
         Command::Job(command) => job::run(&client()?, &dir, command).await,
         Command::Cordon(args) => cordon::cordon(&client()?, &dir, args).await,
-        Command::Drain(args) => cordon::drain(&client()?, &dir, args).await,
+        Command::Drain(args) => cordon::drain(&client()?, &dir, args, flags.read()?).await,
         Command::Uncordon(args) => cordon::uncordon(&client()?, &dir, args).await,
-        Command::Revoke(args) => trust::revoke(&client()?, &dir, args).await,
+        Command::Revoke(args) => trust::revoke(&client()?, &dir, args, flags.read()?).await,
         Command::Grant(args) => trust::grant(&client()?, &dir, args).await,
         Command::Call(args) => call::run(&client()?, args).await,
         Command::Logs(args) => follow::logs(&client()?, args).await,

@@ -1,9 +1,8 @@
 //! Reads the command line, and says of what it does not understand what is to be written instead.
 
-use super::args::Cli;
+use super::args::line::{self, Line};
 use clap::builder::{OsStr as Name, Resettable, StyledStr};
 use clap::error::{ContextKind, ContextValue, ErrorKind};
-use clap::{CommandFactory, FromArgMatches};
 use std::ffi::{OsStr, OsString};
 
 /// Words of other platforms, and what does the same here.
@@ -16,6 +15,8 @@ const DEEDS: &[(&[&str], &[&str])] = &[
     (&["exec", "invoke"], &["call"]),
     (&["start", "agent", "server"], &["up"]),
     (&["stop", "leave"], &["down"]),
+    (&["backup", "store backup", "store dump"], &["store export"]),
+    (&["restore", "store restore", "store load"], &["store import"]),
     (&["diff"], &["plan"]),
     (&["rollback", "undo", "revert"], &["rollout undo"]),
     (&["info"], &["status"]),
@@ -43,6 +44,7 @@ const LISTS: &[(&[&str], &str)] = &[
     (&["job", "jobs"], "job ls"),
     (&["quota", "quotas", "namespace", "namespaces", "ns"], "quota ls"),
     (&["secret", "secrets"], "secret ls"),
+    (&["stores", "volume", "volumes", "pv", "pvc"], "store ls"),
     (&["event", "events", "ev"], "events"),
 ];
 
@@ -52,7 +54,7 @@ pub fn list_of(word: &str) -> Option<&'static str> {
 }
 
 /// Reads these words and the environment, of which an empty variable stands for none.
-pub fn read(words: &[OsString]) -> Result<Cli, clap::Error> {
+pub fn read(words: &[OsString]) -> Result<Line, clap::Error> {
     let is_set = |name: &OsStr| std::env::var_os(name).is_some_and(|value| !value.is_empty());
     read_with(words, is_set).map_err(|error| {
         if matches!(error.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayVersion) {
@@ -69,13 +71,13 @@ pub fn read(words: &[OsString]) -> Result<Cli, clap::Error> {
     })
 }
 
-fn read_with(words: &[OsString], is_read: impl Fn(&OsStr) -> bool) -> Result<Cli, clap::Error> {
-    let mut command = Cli::command().mut_args(|arg| {
+fn read_with(words: &[OsString], is_read: impl Fn(&OsStr) -> bool) -> Result<Line, clap::Error> {
+    let mut command = line::command().mut_args(|arg| {
         let stays = arg.get_env().is_none_or(&is_read);
         if stays { arg } else { arg.env(Resettable::<Name>::Reset) }
     });
     let matches = command.try_get_matches_from_mut(words)?;
-    Cli::from_arg_matches(&matches).map_err(|error| error.format(&mut command))
+    Line::from_matches(&matches).map_err(|error| error.format(&mut command))
 }
 
 /// What to write where `deploy` or `plan` was given a file or an image without a flag.
@@ -116,7 +118,7 @@ fn with_tip(mut error: clap::Error, tip: &str) -> clap::Error {
 fn variable(error: &clap::Error) -> Option<String> {
     let Some(ContextValue::String(flag)) = error.get(ContextKind::InvalidArg) else { return None };
     let flag = flag.split(' ').next()?.strip_prefix("--")?;
-    let command = Cli::command();
+    let command = line::command();
     let arg = command.get_arguments().find(|arg| arg.get_long() == Some(flag))?;
     Some(arg.get_env()?.to_string_lossy().into_owned())
 }
@@ -158,7 +160,7 @@ mod tests {
 
     #[test]
     fn every_command_that_is_named_is_there_and_no_other_word_is_one() {
-        let root = Cli::command();
+        let root = line::command();
         let find = |phrase: &str| {
             let mut words = phrase.split(' ');
             words.try_fold(&root, |command, word| command.find_subcommand(word)).is_some()

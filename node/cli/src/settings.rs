@@ -3,7 +3,8 @@
 //! remembered, and is remembered in its place once the node is up with it.
 
 use super::args::{
-    CompileMemory, CompileTime, FolderArg, Forget, InterfaceArg, NodeArgs, PeerArg, RelayLimit, ZoneArg,
+    CompileMemory, CompileTime, Delay, FolderArg, Forget, ForgetFlag, InterfaceArg, NodeArgs, NodeFlags,
+    PeerArg, RelayLimit, ZoneArg,
 };
 use super::failure::Failure;
 use orbweave_host::state_dir::StateDir;
@@ -32,7 +33,7 @@ const HEAD: &str = "\
 /// What is remembered. What is not there has its default.
 #[derive(Debug, Clone, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
-pub struct Settings {
+pub(crate) struct Settings {
     /// Labels of this node.
     #[serde(deserialize_with = "field::parsed_list")]
     pub labels: Option<Vec<Label>>,
@@ -118,6 +119,12 @@ pub struct Settings {
     pub scratch: Option<Memory>,
     /// Whether the admin API listens on loopback too.
     pub admin_tcp: Option<bool>,
+    /// How long a voter may be dead before it is replaced.
+    #[serde(deserialize_with = "field::parsed_option")]
+    pub replace_voters_after: Option<Delay>,
+    /// How long unused components and job data stay on disk.
+    #[serde(deserialize_with = "field::parsed_option")]
+    pub reclaim_after: Option<Delay>,
 }
 
 fn port<'de, D: Deserializer<'de>>(d: D) -> Result<Option<u16>, D::Error> {
@@ -181,25 +188,46 @@ impl Settings {
 
     /// The same after these flags.
     #[must_use]
-    pub fn told(mut self, args: &NodeArgs) -> Self {
+    pub fn told(self, args: &NodeArgs, flags: &NodeFlags) -> Self {
+        self.with_args(args).with_flags(flags)
+    }
+
+    fn with_flags(mut self, flags: &NodeFlags) -> Self {
+        for flag in &flags.forgotten {
+            match flag {
+                ForgetFlag::Advertise => self.advertise = None,
+                ForgetFlag::NoRelay => self.relay = None,
+                ForgetFlag::RelayLimit => self.relay_limit = None,
+                ForgetFlag::FallbackPort => self.fallback_port = None,
+                ForgetFlag::PortMapping => self.port_mapping = None,
+                ForgetFlag::ReplaceVotersAfter => self.replace_voters_after = None,
+                ForgetFlag::ReclaimAfter => self.reclaim_after = None,
+            }
+        }
+        let network = &flags.network;
+        Self {
+            advertise: Some(network.advertise.clone()).filter(|all| !all.is_empty()).or(self.advertise),
+            // A new limit overrides a remembered --no-relay.
+            relay: network.no_relay.then_some(false).or(self.relay.filter(|_| network.relay_limit.is_none())),
+            relay_limit: network.relay_limit.or(self.relay_limit),
+            fallback_port: network.fallback_port.or(self.fallback_port),
+            port_mapping: network.port_mapping.then_some(true).or(self.port_mapping),
+            replace_voters_after: flags.replace_voters_after.or(self.replace_voters_after),
+            reclaim_after: flags.reclaim_after.or(self.reclaim_after),
+            ..self
+        }
+    }
+
+    fn with_args(mut self, args: &NodeArgs) -> Self {
         args.forget.iter().for_each(|what| self.forget(*what));
         let some = |flag: bool, value: bool| flag.then_some(value);
         let list = |given: bool| given.then_some(());
-        let network = &args.network;
         Self {
             labels: list(!args.labels.is_empty()).map(|()| args.labels.clone()).or(self.labels),
             zone: args.zone.clone().or(self.zone),
             port: args.port.or(self.port),
             listen: args.listen.or(self.listen),
             peers: list(!args.peers.is_empty()).map(|()| args.peers.clone()).or(self.peers),
-            advertise: list(!network.advertise.is_empty())
-                .map(|()| network.advertise.clone())
-                .or(self.advertise),
-            // A new limit overrides a remembered --no-relay.
-            relay: some(network.no_relay, false).or(self.relay.filter(|_| network.relay_limit.is_none())),
-            relay_limit: network.relay_limit.or(self.relay_limit),
-            fallback_port: network.fallback_port.or(self.fallback_port),
-            port_mapping: some(network.port_mapping, true).or(self.port_mapping),
             mdns: some(args.no_mdns, false).or(self.mdns),
             gossip: some(args.no_gossip, false).or(self.gossip),
             cpu: args.cpu.or(self.cpu),
@@ -226,6 +254,7 @@ impl Settings {
                 .or(self.allowed_folders),
             scratch: args.scratch.or(self.scratch),
             admin_tcp: some(args.admin_tcp, true).or(self.admin_tcp),
+            ..self
         }
     }
 
@@ -236,11 +265,6 @@ impl Settings {
             Forget::Port => self.port = None,
             Forget::Listen => self.listen = None,
             Forget::Peer => self.peers = None,
-            Forget::Advertise => self.advertise = None,
-            Forget::NoRelay => self.relay = None,
-            Forget::RelayLimit => self.relay_limit = None,
-            Forget::FallbackPort => self.fallback_port = None,
-            Forget::PortMapping => self.port_mapping = None,
             Forget::NoMdns => self.mdns = None,
             Forget::NoGossip => self.gossip = None,
             Forget::Cpu => self.cpu = None,
@@ -326,6 +350,8 @@ impl Settings {
         line("allowedFolders", self.allowed_folders.as_ref().map(folders));
         line("scratch", self.scratch.map(quoted));
         line("adminTcp", self.admin_tcp.map(|on| on.to_string()));
+        line("replaceVotersAfter", self.replace_voters_after.map(quoted));
+        line("reclaimAfter", self.reclaim_after.map(quoted));
         text
     }
 }
@@ -364,7 +390,7 @@ mod tests {
                        tlsCert: '/etc/a b.pem'\ntlsKey: '/etc/a.key'\n\
                        trustedProxies: [\"10.0.0.0/8\", \"2001:db8::7\"]\n\
                        allowedNetworks: [\"10.0.0.0/8\"]\nallowedFolders: ['a=/srv/it''s']\n\
-                       scratch: 10Gi\nadminTcp: true\n";
+                       scratch: 10Gi\nadminTcp: true\nreplaceVotersAfter: 90s\nreclaimAfter: 2h\n";
 
     #[test]
     fn what_is_written_is_read_back() {

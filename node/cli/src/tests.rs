@@ -1,30 +1,76 @@
-use super::args::{Cli, Command, JobCommand, NodeArgs, TicketCommand, UpArgs, ZoneArg};
+use super::args::line::{self, Action, Flags, Line};
+use super::args::{Cli, Command, JobCommand, NodeArgs, NodeFlags, TicketCommand, UpArgs, ZoneArg};
 use super::settings::Settings;
-use clap::{CommandFactory, Parser};
+use clap::CommandFactory;
 use orbweave_input::manifest::jobs::Job;
 use orbweave_model::NodeId;
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
-fn parse(line: &str) -> Cli {
-    Cli::try_parse_from(line.split(' ')).unwrap_or_else(|e| panic!("{line}: {e}"))
+fn read(line: &str) -> Result<Line, clap::Error> {
+    Line::from_matches(&line::command().try_get_matches_from(line.split(' '))?)
+}
+
+fn released(line: &str) -> (Command, Flags) {
+    match read(line).unwrap_or_else(|e| panic!("{line}: {e}")).action {
+        Action::Released(command, flags) => (*command, flags),
+        other => panic!("{other:?}"),
+    }
+}
+
+fn parse(line: &str) -> Command {
+    released(line).0
 }
 
 fn refused(line: &str) -> String {
-    Cli::try_parse_from(line.split(' ')).unwrap_err().to_string()
+    read(line).unwrap_err().to_string()
+}
+
+fn up_with_flags(line: &str) -> (UpArgs, NodeFlags) {
+    match released(line) {
+        (Command::Up(args), flags) => (args, *flags.node),
+        other => panic!("{other:?}"),
+    }
 }
 
 fn up(line: &str) -> UpArgs {
-    match parse(line).command {
-        Command::Up(args) => args,
-        other => panic!("{other:?}"),
-    }
+    up_with_flags(line).0
+}
+
+fn told(before: Settings, line: &str) -> Settings {
+    let (args, flags) = up_with_flags(line);
+    before.told(&args.node, &flags)
 }
 
 #[test]
 fn the_command_line_is_consistent_in_itself() {
     Cli::command().debug_assert();
+    line::command().debug_assert();
+}
+
+#[test]
+fn added_subcommands_and_flags_have_help_and_suggestions() {
+    let (released, whole) = (Cli::command(), line::command());
+    assert_eq!(whole.get_about(), released.get_about());
+    for command in released.get_subcommands() {
+        assert_eq!(whole.find_subcommand(command.get_name()).unwrap().get_about(), command.get_about());
+    }
+    for (line, expected) in [
+        ("orbweave --help", "  store "),
+        ("orbweave join --help", "--replace-voters-after <DURATION>"),
+        ("orbweave stor", "'store'"),
+        ("orbweave drain a --keep-dta", "'--keep-data'"),
+        ("orbweave up --forget replace-voters", "'replace-voters-after'"),
+        ("orbweave up --replace-voters-after 0s", "out of bounds"),
+    ] {
+        assert!(refused(line).contains(expected), "{line}: {}", refused(line));
+    }
+    let set = told(Settings::default(), "orbweave up --replace-voters-after 90s");
+    assert_eq!(set.replace_voters_after.map(|delay| delay.0.0), Some(Duration::from_secs(90)));
+    for forget in ["replace-voters-after", "all"] {
+        assert_eq!(told(set.clone(), &format!("orbweave up --forget {forget}")), Settings::default());
+    }
 }
 
 #[test]
@@ -35,14 +81,15 @@ fn what_up_is_told_reaches_the_process_in_the_background_unchanged() {
          --peer {node}@[::1]:8081 --no-mdns --no-gossip --cpu 1500m --memory 512Mi --instances 3 --power 20W --compile-time 90s --compile-memory 1Gi --cache /c --admin-tcp --forget peer --forget no-mdns \
          --tls-cert /a.pem --tls-key /a.key --trusted-proxy 10.0.0.0/8 --trusted-proxy ::1 --allow-network 10.0.0.0/8 \
          --allow-folder photos=/srv/a=b --scratch 10Gi --peer {node}@seed.example:8081 --advertise seed.example \
-         --advertise [2001:db8::1]:443 --relay-limit 2Mi --fallback-port 443 --port-mapping"
+         --advertise [2001:db8::1]:443 --relay-limit 2Mi --fallback-port 443 --port-mapping --replace-voters-after 1h --reclaim-after 2h --forget no-relay"
     );
-    let told = up(&line);
+    let (told, flags) = up_with_flags(&line);
     assert!(told.detach && !told.detached);
-    let args = ["orbweave", "up", "--detached"].into_iter().map(Into::into).chain(told.node.to_args());
-    let Command::Up(child) = Cli::try_parse_from(args).unwrap().command else { panic!("not up") };
+    let args = told.node.to_args().into_iter().map(|arg| arg.into_string().unwrap()).chain(flags.to_args());
+    let (child, child_flags) =
+        up_with_flags(&format!("orbweave up --detached {}", args.collect::<Vec<_>>().join(" ")));
     assert!(child.detached && !child.detach);
-    assert_eq!(child.node, told.node);
+    assert_eq!((child.node, child_flags), (told.node, flags));
     let plain: NodeArgs = up("orbweave up").node;
     assert_eq!((plain.port, plain.instances), (None, None), "what is not given may be remembered");
     assert!(plain.to_args().is_empty());
@@ -59,13 +106,12 @@ fn what_up_is_told_reaches_the_process_in_the_background_unchanged() {
 
 #[test]
 fn network_flags_are_validated_remembered_and_forgotten() {
-    let told =
-        |before: &Settings, flags: &str| before.clone().told(&up(&format!("orbweave up {flags}")).node);
+    let told = |before: &Settings, flags: &str| told(before.clone(), &format!("orbweave up {flags}"));
     let first =
         told(&Settings::default(), "--advertise seed.example --no-relay --fallback-port 443 --port-mapping");
     assert_eq!((first.relay, first.fallback_port, first.port_mapping), (Some(false), Some(443), Some(true)));
     assert_eq!(told(&first, "-d"), first);
-    assert_eq!(up("orbweave up --no-relay").node.to_args(), ["--no-relay"]);
+    assert_eq!(up_with_flags("orbweave up --no-relay").1.to_args(), ["--no-relay"]);
     let limited = told(&first, "--relay-limit 1Mi/s");
     assert_eq!(told(&first, "--relay-limit 1MiB"), limited);
     assert_eq!((limited.relay, limited.relay_limit.map(|limit| limit.0)), (None, Some(1 << 20)));
@@ -87,7 +133,6 @@ fn network_flags_are_validated_remembered_and_forgotten() {
 
 #[test]
 fn a_flag_goes_before_what_is_remembered_and_what_is_forgotten_has_its_default() {
-    let told = |before: Settings, line: &str| before.told(&up(line).node);
     let line = "orbweave up --label a=1 --label b=2 --zone north --port 9000 --no-mdns --cpu 2 --power 20W";
     let first = told(Settings::default(), line);
     assert_eq!((first.port, first.mdns, first.gossip), (Some(9_000), Some(false), None));
@@ -108,15 +153,14 @@ fn a_flag_goes_before_what_is_remembered_and_what_is_forgotten_has_its_default()
 
 #[test]
 fn the_readme_commands_are_understood() {
-    assert!(matches!(parse("orbweave init fleet").command, Command::Init(a) if a.mesh.as_str() == "fleet"));
+    assert!(matches!(parse("orbweave init fleet"), Command::Init(a) if a.mesh.as_str() == "fleet"));
     assert!(up("orbweave up -d --label tier=cloud").detach);
-    let Command::Ticket(TicketCommand::Create(create)) =
-        parse("orbweave ticket create --uses 2 --ttl 1h").command
+    let Command::Ticket(TicketCommand::Create(create)) = parse("orbweave ticket create --uses 2 --ttl 1h")
     else {
         panic!("not a ticket")
     };
     assert_eq!((create.uses, create.ttl.0), (2, Duration::from_secs(3_600)));
-    assert!(matches!(parse("orbweave deploy -f hello.yaml --wait").command, Command::Deploy(a) if a.wait));
+    assert!(matches!(parse("orbweave deploy -f hello.yaml --wait"), Command::Deploy(a) if a.wait));
     for line in [
         "orbweave ps",
         "orbweave ps -o json",
@@ -160,7 +204,7 @@ fn the_readme_commands_are_understood() {
 
 #[test]
 fn a_job_takes_its_component_before_its_inputs_and_behind_them() {
-    let job = |line: &str| match parse(line).command {
+    let job = |line: &str| match parse(line) {
         Command::Job(JobCommand::Run(args)) => args.job().expect("flags describe it"),
         other => panic!("{other:?}"),
     };

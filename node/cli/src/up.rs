@@ -1,7 +1,7 @@
 //! `up`: the node in the foreground. The driver runs it; here it is locked, announced,
 //! attended and stopped.
 
-use super::args::{NodeArgs, UpArgs};
+use super::args::{NodeArgs, NodeFlags, UpArgs};
 use super::failure::Failure;
 use super::settings::Settings;
 use super::{advice, network, output, remedy};
@@ -119,7 +119,7 @@ fn certificate(settings: &Settings) -> Result<Option<CertificateFiles>, Failure>
 
 /// Says which folder of workloads is missing, and what is of no use any more in the contacts.
 pub fn warn_of_files(dir: &StateDir, args: &NodeArgs) {
-    let settings = Settings::remembered(dir).map(|settings| settings.told(args));
+    let settings = Settings::remembered(dir).map(|settings| settings.told(args, &NodeFlags::default()));
     let Ok(Settings { contacts, allowed_folders, .. }) = settings else { return };
     // It may be mounted later.
     for folder in allowed_folders.iter().flatten().filter(|folder| !folder.path.is_dir()) {
@@ -157,6 +157,10 @@ fn half_of_memory() -> u64 {
 
 /// Runs the node until it is stopped.
 pub async fn foreground(dir: StateDir, args: UpArgs) -> Result<(), Failure> {
+    foreground_with(dir, args, &NodeFlags::default()).await
+}
+
+pub(crate) async fn foreground_with(dir: StateDir, args: UpArgs, flags: &NodeFlags) -> Result<(), Failure> {
     if args.detached {
         // Its own session: the terminal that it came from may close.
         rustix::process::setsid().map_err(|e| Failure::new(format!("cannot leave the terminal: {e}")))?;
@@ -168,7 +172,7 @@ pub async fn foreground(dir: StateDir, args: UpArgs) -> Result<(), Failure> {
     let _watch = last_words::Watch::over(&dir);
     start_tracing();
     raise_open_files();
-    serve(&dir, &args).await.inspect_err(|failure| last_words::keep(&dir, failure))
+    serve(&dir, &args, flags).await.inspect_err(|failure| last_words::keep(&dir, failure))
 }
 
 /// Lets this process have more files open where the system allows it: each connection takes one, and each file of a guest.
@@ -195,10 +199,10 @@ pub fn put_in_order(dir: &StateDir, args: &UpArgs) -> Result<(), Failure> {
     if args.fresh_store { remedy::put_store_aside(dir) } else { Ok(()) }
 }
 
-async fn serve(dir: &StateDir, args: &UpArgs) -> Result<(), Failure> {
+async fn serve(dir: &StateDir, args: &UpArgs, flags: &NodeFlags) -> Result<(), Failure> {
     put_in_order(dir, args)?;
     warn_of_files(dir, &args.node);
-    let settings = Settings::remembered(dir)?.told(&args.node);
+    let settings = Settings::remembered(dir)?.told(&args.node, flags);
     let options = options(dir, &settings)?;
     let mut setup = Setup::default();
     (setup.links, setup.compile) = (links_of(&settings)?, settings.compile_options());
@@ -206,6 +210,8 @@ async fn serve(dir: &StateDir, args: &UpArgs) -> Result<(), Failure> {
     let folders = settings.allowed_folders.iter().flatten();
     setup.folders = folders.map(|folder| (folder.name.clone(), folder.path.clone())).collect();
     setup.scratch_bytes = settings.scratch.map(|size| size.0);
+    setup.replace_after = settings.replace_voters_after.map(|delay| delay.0.0);
+    setup.reclaim_after = settings.reclaim_after.map(|delay| delay.0.0);
     setup.network = network::options(&settings, &options)?;
     let admin = AdminServer::bind(dir, options.admin).await?;
     let stop = CancellationToken::new();
@@ -232,8 +238,17 @@ fn links_of(settings: &Settings) -> Result<Option<LinksFile>, Failure> {
 
 /// Refuses where the node could not start as it is told, with this store or with a new one.
 pub fn can_start(dir: &StateDir, args: &UpArgs, anew: bool) -> Result<(), Failure> {
+    can_start_with(dir, args, &NodeFlags::default(), anew)
+}
+
+pub(crate) fn can_start_with(
+    dir: &StateDir,
+    args: &UpArgs,
+    flags: &NodeFlags,
+    anew: bool,
+) -> Result<(), Failure> {
     dir.socket_checked()?;
-    let settings = Settings::remembered(dir)?.told(&args.node);
+    let settings = Settings::remembered(dir)?.told(&args.node, flags);
     links_of(&settings)?;
     let options = options(dir, &settings)?;
     network::options(&settings, &options)?;

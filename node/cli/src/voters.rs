@@ -1,27 +1,29 @@
-//! Who lends the replicas of exclusive work: chosen at its first deployment, and changed by people.
+//! The voters of stores and exclusive work: the first choice at a deploy, and `orbweave voters`.
 
-use super::args::VotersArgs;
-use super::deploy::{describe, options_of, submit_with, wanted};
+mod change;
+
+use super::args::{VotersArgs, VotersFlags};
+use super::deploy::describe;
+use super::drain::optional;
 use super::failure::Failure;
-use super::naming::{find_node, no_workload};
-use super::output::{self, Format, cell, table};
-use super::release;
+use super::naming::no_workload;
+use super::output::{self, Format, Paint, cell, table};
+use orbweave_core::durability::COPIES;
 use orbweave_core::exclusive::{Exclusive, LEASE};
 use orbweave_core::register::StoreVoters;
 use orbweave_core::workload::{WorkloadOptions, WorkloadSpec};
 use orbweave_host::api::Client;
-use orbweave_host::api::types::{ExclusiveView, NodeState, NodeView, Service, Status, StoresView};
+use orbweave_host::api::types::{ExclusiveView, NodeState, NodeView, Service};
+use orbweave_host::api::voters::{GroupView, VoterState, VoterView};
 use orbweave_host::state_dir::StateDir;
-use orbweave_model::uses::Uses;
+use orbweave_model::uses::{SharedName, Uses};
 use orbweave_model::{NodeId, Wall, WorkloadName};
 use orbweave_scheduler::rank;
-use std::collections::BTreeSet;
+use serde::Serialize;
+use serde::de::IgnoredAny;
 
-/// Voters of one workload, where there are as many nodes.
-const VOTERS: usize = 3;
-
-/// Those of before. For a new name three nodes that are alive, by rendezvous, or one where there
-/// are fewer. The simulator does not test this choice.
+/// The voters of exclusive work: the current ones, or for a new name three live nodes of this zone by rendezvous
+/// hashing, or one if there are fewer.
 pub async fn of(
     client: &Client,
     name: &WorkloadName,
@@ -37,19 +39,18 @@ pub async fn of(
     }
     let nodes: Vec<NodeView> = client.get("/v1/nodes").await?;
     let all: Vec<NodeId> = nodes.iter().filter(|node| may_vote(node)).map(|node| node.id).collect();
-    let count = if all.len() < VOTERS { 1 } else { VOTERS };
-    if count < VOTERS {
+    let count = if all.len() < COPIES { 1 } else { COPIES };
+    if count < COPIES {
         output::note(&format!(
-            "{name} has one voter, since fewer than {VOTERS} nodes are alive: when that node is gone, it ends. \
-             See `orbweave voters {name} --replace` once there are more"
+            "{name} has one voter, and stops if that node is lost. It gets {COPIES} once this zone has {COPIES} nodes"
         ));
     }
     let voters = rank::placers(name.as_str(), 0, all.into_iter(), count);
     Ok(Exclusive { voters, lease_ms, next: None })
 }
 
-/// Who keeps the stores that the replicas share: those of before, also where the manifest names no such store any
-/// more. For a new one the node chooses.
+/// The voters of a workload's stores: the current ones, even if the manifest no longer names a store. The node
+/// chooses those of new stores, and of a name whose data was deleted.
 pub async fn of_stores(
     client: &Client,
     name: &WorkloadName,
@@ -63,153 +64,167 @@ pub async fn of_stores(
             "leave `mesh` out of `uses.keyvalue` and `uses.blobstore`, and open the store without a name",
         ));
     }
-    if known.drops_stores == Some(true)
-        && let Some(dropped) = &known.stores
-    {
-        return Ok(Some(StoreVoters { since: Wall(output::now_ms()), ..dropped.clone() }));
+    let since = Wall(output::now_ms());
+    let dropped = known.stores.as_ref().filter(|_| known.drops_stores == Some(true));
+    match dropped {
+        None if known.stores.is_some() || !shares => return Ok(known.stores.clone()),
+        // A released node refuses a restart of the voters.
+        Some(dropped) if optional::<IgnoredAny>(client, "/v1/stores").await?.is_none() => {
+            return Ok(Some(StoreVoters { since, ..dropped.clone() }));
+        }
+        _ => {}
     }
-    if known.stores.is_some() || !shares {
-        return Ok(known.stores.clone());
+    let across_zones = wanted.across_zones == Some(true);
+    let chosen: Vec<NodeId> =
+        client.get(&format!("/v1/workloads/{name}/store-voters?acrossZones={across_zones}")).await?;
+    let shown = SharedName::display_owner(name);
+    if chosen.is_empty() {
+        return Err(Failure::new(format!("no node is in service that can keep the stores of {shown}"))
+            .fix("see `orbweave nodes`, and uncordon or join one"));
     }
-    let voters: Vec<NodeId> = client.get(&format!("/v1/workloads/{name}/store-voters")).await?;
-    if voters.len() < VOTERS {
+    if shares && chosen.len() < COPIES {
         output::note(&format!(
-            "one node keeps the stores of {name}, since fewer than {VOTERS} are alive: when it is gone, so is what \
-             they hold. See `orbweave voters {name} --replace` once there are more"
+            "one node keeps the stores of {shown}: if it is lost, so is their data. They get {COPIES} copies once the \
+             mesh has {COPIES} nodes"
         ));
     }
-    let lease_ms = LEASE.0.as_millis() as u64;
-    let voters = Exclusive { voters, lease_ms, next: None };
-    Ok(Some(StoreVoters { voters, since: Wall(output::now_ms()) }))
+    Ok(Some(match dropped {
+        Some(dropped) => StoreVoters {
+            voters: dropped.voters.restarted_with(chosen),
+            since: since.max(Wall(dropped.since.0 + 1)),
+        },
+        None => {
+            let lease_ms = LEASE.0.as_millis() as u64;
+            StoreVoters { voters: Exclusive { voters: chosen, lease_ms, next: None }, since }
+        }
+    }))
 }
 
 fn may_vote(node: &NodeView) -> bool {
     node.state == NodeState::Alive && node.service == Service::Open && !node.scheduled
 }
 
-/// Tells who lends a workload's replicas, after others were chosen where that is asked for.
-pub async fn run(client: &Client, dir: &StateDir, args: VotersArgs) -> Result<(), Failure> {
-    let name = &args.name;
-    let nodes: Vec<NodeView> = client.get("/v1/nodes").await?;
-    let mut shown = exclusive_of(client, name).await?;
-    let next = if args.replace {
-        if !most_live(&shown.voters, &nodes) {
-            return Err(Failure::new(format!(
-                "most of the voters of {name} cannot be reached, and nobody can take their place without them"
+/// The output of `voters -o json`.
+#[derive(Serialize)]
+struct Voters {
+    /// The released fields. During a change, `voters` are the new ones.
+    #[serde(flatten)]
+    sets: ExclusiveView,
+    /// None if the node runs a release without `/v1/stores`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    group: Option<GroupView>,
+    /// The voters that serve, with their states.
+    #[serde(skip)]
+    current: Vec<VoterView>,
+}
+
+impl Voters {
+    async fn of(client: &Client, name: &WorkloadName) -> Result<Self, Failure> {
+        let known = describe(client, name).await?;
+        if let Some(group) = GroupView::of(client, name).await? {
+            let lease_ms = known.and_then(|known| known.exclusive).map_or(0, |exclusive| exclusive.lease_ms);
+            let (voters, before) = match &group.change {
+                Some(change) => (&change.to, change.from.clone()),
+                None => (&group.voters, Vec::new()),
+            };
+            let sets = ExclusiveView { voters: ids(voters), lease_ms, before };
+            return Ok(Self { sets, current: group.voters.clone(), group: Some(group) });
+        }
+        let Some(known) = known.filter(|known| !known.workload.deleted) else {
+            return Err(no_workload(client, name).await);
+        };
+        let stores =
+            known.stores.map(|of| ExclusiveView { voters: of.voters, lease_ms: 0, before: of.before });
+        let sets = known.exclusive.or(stores).ok_or_else(|| {
+            Failure::new(format!(
+                "{name} is not exclusive, and has no store in the mesh, so it has no voters"
             ))
-            .fix("bring one of them back; where they are lost for good, deploy it under another name"));
+            .fix("see `partition` and `uses.keyvalue` in its manifest, and `orbweave store ls`")
+        })?;
+        let nodes: Vec<NodeView> = client.get("/v1/nodes").await?;
+        let current = sets.voters.iter().map(|id| as_voter(*id, &nodes)).collect();
+        Ok(Self { sets, group: None, current })
+    }
+
+    fn print(&self, nodes: &[NodeView], format: Format) -> Result<(), Failure> {
+        if format == Format::Json {
+            return output::say_json(self);
         }
-        if shown.lease_ms == 0 {
-            // The node chooses as at the first deployment: by what labels say, so that no site has most of them.
-            chosen_for_stores(client, name, &shown.voters).await?
-        } else {
-            replaced(name, &shown.voters, &nodes)
-        }
-    } else {
-        let mut to = Vec::new();
-        for node in &args.to {
-            let node = find_node(client, node).await?;
-            if !may_vote(&node) {
-                return Err(Failure::new(format!(
-                    "{} cannot lend: it is not alive and in service",
-                    node.name
-                ))
-                .fix("name nodes that `orbweave nodes` shows as alive"));
+        let joining = self.group.iter().flat_map(|group| &group.change).flat_map(|change| &change.to);
+        let mut all: Vec<VoterView> = Vec::new();
+        let previous = self.sets.before.iter().map(|id| as_voter(*id, nodes));
+        for voter in joining.chain(&self.current).cloned().chain(previous) {
+            if all.iter().all(|listed| listed.id != voter.id) {
+                all.push(voter);
             }
-            to.push(node.id);
         }
-        to
-    };
-    let same = |a: &[NodeId], b: &[NodeId]| a.iter().collect::<BTreeSet<_>>() == b.iter().collect();
-    if !next.is_empty() && !same(&next, &shown.voters) {
-        let operator = release::operator_key(dir, args.operator_key.as_deref())?;
-        let status: Status = client.get("/v1/status").await?;
-        let known = wanted(client, name).await?;
-        let mut options = options_of(client, name).await?;
-        let exclusive = known.exclusive.as_ref().map(|exclusive| exclusive.followed_by(next.clone()));
-        if let (None, Some(stores)) = (&exclusive, &mut options.stores) {
-            stores.voters = stores.voters.followed_by(next);
+        let row = |voter: &VoterView| {
+            let role = match (self.sets.voters.contains(&voter.id), self.sets.before.contains(&voter.id)) {
+                (false, _) => "leaving",
+                (true, false) if !self.sets.before.is_empty() => "joining",
+                (true, _) => "voter",
+            };
+            let paint = match voter.state {
+                VoterState::Ready => Paint::Green,
+                VoterState::Copying => Paint::Yellow,
+                VoterState::Unreachable | VoterState::Revoked => Paint::Red,
+            };
+            let texts = [&*voter.name, &voter.id.short(), voter.zone.as_deref().unwrap_or("-"), role];
+            texts
+                .into_iter()
+                .map(|text| cell(text, None))
+                .chain([cell(voter.state_text(), Some(paint))])
+                .collect()
+        };
+        output::say(&table(&["NODE", "ID", "ZONE", "ROLE", "STATE"], all.iter().map(row).collect()))?;
+        if let Some(group) = &self.group {
+            let deleted = if group.deleted { " (deleted, data kept)" } else { "" };
+            output::note(&format!("{}{deleted}: {}", group.name, group.summary()));
+            if let Some(obstacle) = group.obstacle {
+                output::note(&format!(
+                    "the voters stay as they are, because {obstacle}: {}",
+                    group.advice(obstacle)
+                ));
+            }
         }
-        let spec = WorkloadSpec { generation: known.generation + 1, exclusive, ..known };
-        submit_with(client, &operator, status.mesh, name, (&spec, &options)).await?;
-        shown = exclusive_of(client, name).await?;
-    } else if args.replace {
-        output::note(&format!(
-            "{name} keeps its voters: all of them are in service, or there is no other node that is to take the place of one"
-        ));
-    } else if !args.to.is_empty() {
-        output::note(&format!("{name} has these voters already"));
+        Ok(())
     }
-    list(&shown, &nodes, args.output.format)
 }
 
-/// Those that keep a workload's stores and can go on, and others for the rest.
-async fn chosen_for_stores(
+fn ids(voters: &[VoterView]) -> Vec<NodeId> {
+    voters.iter().map(|voter| voter.id).collect()
+}
+
+fn is_live(voter: &VoterView) -> bool {
+    matches!(voter.state, VoterState::Ready | VoterState::Copying)
+}
+
+/// A voter as far as the list of nodes describes it.
+fn as_voter(id: NodeId, nodes: &[NodeView]) -> VoterView {
+    let node = nodes.iter().find(|node| node.id == id);
+    let is_alive = node.is_some_and(|node| node.state == NodeState::Alive);
+    VoterView {
+        id,
+        name: node.map_or_else(|| id.short(), |node| node.name.clone()),
+        zone: node.map(|node| node.zone.clone()),
+        state: if is_alive { VoterState::Ready } else { VoterState::Unreachable },
+        percent: None,
+        drained: node.is_some_and(|node| node.service == Service::Drained),
+        too_old: false,
+    }
+}
+
+/// `orbweave voters`
+pub async fn run(
     client: &Client,
-    name: &WorkloadName,
-    voters: &[NodeId],
-) -> Result<Vec<NodeId>, Failure> {
-    let next: Vec<NodeId> = client.get(&format!("/v1/workloads/{name}/store-voters")).await?;
-    Ok(if next.len() < voters.len() { voters.to_vec() } else { next })
-}
-
-async fn exclusive_of(client: &Client, name: &WorkloadName) -> Result<ExclusiveView, Failure> {
-    let Some(known) = describe(client, name).await?.filter(|known| !known.workload.deleted) else {
-        return Err(no_workload(client, name).await);
-    };
-    let keeps =
-        |stores: StoresView| ExclusiveView { voters: stores.voters, lease_ms: 0, before: stores.before };
-    known.exclusive.or_else(|| known.stores.map(keeps)).ok_or_else(|| {
-        Failure::new(format!("{name} is not exclusive, and has no store in the mesh, so nobody votes on it"))
-            .fix("see `partition` and `uses.keyvalue` in its manifest")
-    })
-}
-
-fn is_alive(id: &NodeId, nodes: &[NodeView]) -> bool {
-    nodes.iter().any(|node| node.id == *id && node.state == NodeState::Alive)
-}
-
-fn most_live(voters: &[NodeId], nodes: &[NodeView]) -> bool {
-    voters.iter().filter(|voter| is_alive(voter, nodes)).count() > voters.len() / 2
-}
-
-/// Those that can go on, and by rendezvous others for the rest; also where there were too few.
-fn replaced(name: &WorkloadName, voters: &[NodeId], nodes: &[NodeView]) -> Vec<NodeId> {
-    let able: Vec<NodeId> = nodes.iter().filter(|node| may_vote(node)).map(|node| node.id).collect();
-    let mut next: Vec<NodeId> = voters.iter().copied().filter(|voter| able.contains(voter)).collect();
-    let others = able.into_iter().filter(|node| !voters.contains(node));
-    let lacked = voters.len().max(VOTERS).saturating_sub(next.len());
-    next.extend(rank::placers(name.as_str(), 0, others, lacked));
-    if next.len() < voters.len() {
-        // There is nobody to take another's place, who may come back.
-        return voters.to_vec();
+    dir: &StateDir,
+    args: VotersArgs,
+    flags: VotersFlags,
+) -> Result<(), Failure> {
+    let mut voters = Voters::of(client, &args.name).await?;
+    let nodes = super::cordon::nodes_of_all_zones(client).await?;
+    if args.replace || !args.to.is_empty() || flags.wait {
+        voters = change::run(client, dir, (&args, &flags), voters, &nodes).await?;
     }
-    if next.len() == 2 {
-        // Of two both must be there: the second would only add a way to fail.
-        next.pop();
-    }
-    next
-}
-
-fn list(exclusive: &ExclusiveView, nodes: &[NodeView], format: Format) -> Result<(), Failure> {
-    if format == Format::Json {
-        return output::say_json(exclusive);
-    }
-    let name_of = |id: &NodeId| {
-        nodes.iter().find(|node| node.id == *id).map_or_else(|| id.short(), |node| node.name.clone())
-    };
-    let row =
-        |id: &NodeId, lends: &str| vec![cell(name_of(id), None), cell(id.short(), None), cell(lends, None)];
-    let is_changing = !exclusive.before.is_empty();
-    let now = if is_changing { "from now on" } else { "yes" };
-    let lost = if most_live(&exclusive.voters, nodes) {
-        "not now: it is not alive (--replace)"
-    } else {
-        "not now: it is not alive"
-    };
-    let lends = |id: &NodeId| if is_alive(id, nodes) { now } else { lost };
-    let mut rows: Vec<_> = exclusive.voters.iter().map(|id| row(id, lends(id))).collect();
-    let gone = exclusive.before.iter().filter(|id| !exclusive.voters.contains(id));
-    rows.extend(gone.map(|id| row(id, "until the others do")));
-    output::say(&table(&["NODE", "ID", "LENDS"], rows))
+    voters.print(&nodes, args.output.format)
 }

@@ -1,7 +1,9 @@
 //! What released versions stored opens whole, and their nodes work in one mesh with new ones.
 //! `tests/released` has the state directories of three nodes of each; their keys guard nothing.
 
-use crate::support::{Mesh, faketime, manifest, secs, turn, turn_alone, until, up_at};
+use crate::support::{
+    CHANGE_TIMEOUT, Fleet, Mesh, Node, faketime, manifest, now_ms, secs, turn, turn_alone, until, up_at, web,
+};
 use orbweave_node::api::job::{JobState, JobView};
 use orbweave_node::api::types::QuotaView;
 use std::path::{Path, PathBuf};
@@ -16,9 +18,9 @@ const FOUNDER: &str = "2d5ee6cdca83287a6973974603e35c62db58acc5815f78699058bcc10
 /// How long released nodes and new ones are tried together, in each role.
 const MIXED: Duration = secs(300);
 
-fn unpack(release: &str, to: &Path) {
-    let archive = format!("{}/tests/released/{release}.tar.gz", env!("CARGO_MANIFEST_DIR"));
-    let done = Command::new("tar").arg("-xzf").arg(archive).arg("-C").arg(to).status().unwrap();
+fn unpack(archive: &str, to: &Path) {
+    let archive = format!("{}/tests/released/{archive}", env!("CARGO_MANIFEST_DIR"));
+    let done = Command::new("tar").arg("-xf").arg(archive).arg("-C").arg(to).status().unwrap();
     assert!(done.success(), "tar: {done}");
 }
 
@@ -27,7 +29,7 @@ async fn what_the_first_release_stored_opens_whole() {
     let Some(faketime) = faketime() else { return };
     let _turn = turn().await;
     let mut mesh = Mesh::prepare(&[("a", &[]), ("b", &[]), ("c", &[])]);
-    unpack("051bea8", mesh.root.path());
+    unpack("051bea8.tar.gz", mesh.root.path());
     // They have new ports.
     let founder = format!("--peer={FOUNDER}@127.0.0.1:{}", mesh.nodes[0].port + 1);
     for node in &mut mesh.nodes {
@@ -120,4 +122,97 @@ async fn new_nodes_work_in_one_mesh_with_released_ones() {
     let _turn = turn_alone().await;
     mixed(&released, [0, 2]).await;
     mixed(&released, [1, 3]).await;
+}
+
+/// The 414e7c5 directories were written shortly before this time, in seconds since 1970.
+const WRITTEN_414: i64 = 1_798_243_200;
+const FOUNDER_414: &str = "273ffa05f9fda71b8885db28686f146699e0fe38520b4ba044c6f280884c9712";
+
+async fn text(node: &Node, host: &str, path: &str) -> (u16, String) {
+    until(&format!("{host}{path}"), CHANGE_TIMEOUT, async || {
+        let response = web(node.ingress(), host, path, "").await.ok()?;
+        (!response.status.is_server_error()).then(|| (response.status.as_u16(), response.text()))
+    })
+    .await
+}
+
+/// Checks the contents of the 414e7c5 directories. The counters must continue with `next`.
+async fn assert_contents_of_414(node: &Node, next: u32) {
+    for counter in ["visits.mesh", "counter.mesh"] {
+        assert_eq!(node.answers(counter, CHANGE_TIMEOUT).await.trim(), next.to_string(), "{counter}");
+    }
+    for n in 1..200 {
+        assert_eq!(text(node, "values.mesh", &format!("/k{n}")).await, (200, format!("v{n}")));
+    }
+    assert_eq!(text(node, "values.mesh", "/k200").await.0, 404, "it was deleted");
+    for n in 1..=3 {
+        let expected: String = (1..=n * 20_000).map(|line| format!("{line}\n")).collect();
+        assert!(text(node, "objects.mesh", &format!("/o{n}")).await == (200, expected), "o{n}");
+    }
+    assert_eq!(text(node, "config.mesh", "/api-token").await.1.trim(), "sesame-414");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_stores_of_414e7c5_open_whole_and_heal() {
+    let Some(faketime) = faketime() else { return };
+    let _turn = turn().await;
+    let mut fleet = Fleet { mesh: Mesh::prepare(&[("a", &[]), ("b", &[]), ("c", &[])]) };
+    unpack("414e7c5.tar.xz", fleet.mesh.root.path());
+    let clock = (faketime, WRITTEN_414 - (now_ms() / 1_000) as i64);
+    let founder = format!("--peer={FOUNDER_414}@127.0.0.1:{}", fleet["a"].port + 1);
+    for node in &mut fleet.mesh.nodes {
+        // It names the founder's former port, which may belong to another program now.
+        let _ = std::fs::remove_file(node.dir.peers());
+        node.flags.extend((node.name != "a").then(|| founder.clone()));
+        node.clock = Some(clock.clone());
+        node.up().await;
+    }
+    fleet.mesh.all_see_all(secs(60)).await;
+    assert_contents_of_414(&fleet["a"], 6).await;
+    let jobs: Vec<JobView> = fleet["a"].run(&["job", "ls", "-o", "json"]).await.json();
+    assert!(jobs.iter().any(|job| job.name.as_str() == "kept-job" && job.state == JobState::Succeeded));
+
+    for (old, new) in [("b", "d"), ("c", "e")] {
+        fleet.join(new, &[]).await;
+        fleet.drain(old, &[]).await.ok();
+        fleet.destroy(old);
+    }
+    for group in ["values", "objects", "visits", "counter"] {
+        assert_eq!(fleet.three_copies(group).await, ["a", "d", "e"]);
+    }
+    fleet["e"].run(&["drain", "a", "--wait", "--timeout", "2m"]).await.ok();
+    fleet.destroy("a");
+    assert_contents_of_414(&fleet["e"], 7).await;
+    let queues = [fleet["d"].run(&["messages"]).await.ok(), fleet["e"].run(&["messages"]).await.ok()];
+    assert!(queues.concat().contains("orders.new"), "the waiting message was handed over: {queues:?}");
+}
+
+/// `ORBWEAVE_RELEASED` names the program of 414e7c5.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn voters_of_a_release_are_reported_as_too_old_and_replaced_by_hand() {
+    let Some(released) = std::env::var_os("ORBWEAVE_RELEASED").map(PathBuf::from) else {
+        eprintln!("skipped: ORBWEAVE_RELEASED names no released program");
+        return;
+    };
+    let _turn = turn().await;
+    let mut fleet = Fleet { mesh: Mesh::prepare(&[("new", &[]), ("old1", &[]), ("old2", &[])]) };
+    fleet["old1"].program.clone_from(&released);
+    fleet["old2"].program = released;
+    fleet.mesh.found_and_join().await;
+    let spec = "partition: { class: exclusive, lease: 2s }\nroute: { host: counter.mesh }\n";
+    fleet["new"].deploy(&manifest("counter", "counter", spec)).await;
+    let before: u64 = fleet["new"].answers("counter.mesh", CHANGE_TIMEOUT).await.trim().parse().unwrap();
+    until("doctor names the old voters", CHANGE_TIMEOUT, async || {
+        let report = fleet["new"].run(&["doctor"]).await.out;
+        report.lines().any(|line| line.contains("too old") && line.contains("old1")).then_some(())
+    })
+    .await;
+    fleet.join("spare", &[]).await;
+    let drained = fleet.drain("old1", &[]).await;
+    assert!(drained.err.contains("--replace"), "{}", drained.err);
+    drained.ok();
+    fleet["new"].run(&["voters", "counter", "--replace", "--wait"]).await.ok();
+    assert_eq!(fleet.three_copies("counter").await, ["new", "old2", "spare"]);
+    let after: u64 = fleet["new"].answers("counter.mesh", CHANGE_TIMEOUT).await.trim().parse().unwrap();
+    assert!(after > before);
 }

@@ -1,1 +1,296 @@
-//! Data survives the replacement of machines.
+//! Stored data survives growing, draining, replacing and losing machines.
+
+use crate::support::{
+    CHANGE_TIMEOUT, Fleet, Node, Service, Writes, by_night, manifest, secs, turn, until, web, web_put,
+};
+use std::collections::BTreeSet;
+use std::time::Instant;
+
+const VALUES: Service = Service::Values("values");
+const OBJECTS: Service = Service::Objects("objects");
+const MESSAGES: Service = Service::Messages("desk");
+
+fn values(name: &str) -> String {
+    let spec =
+        format!("uses: {{ keyvalue: {{ default: {{ mesh: 256Mi }} }} }}\nroute: {{ host: {name}.mesh }}\n");
+    manifest(name, "keep-value", &spec)
+}
+
+fn objects() -> String {
+    manifest(
+        "objects",
+        "keep-object",
+        "uses: { blobstore: { objects: mesh } }\nroute: { host: objects.mesh }\n",
+    )
+}
+
+fn counter() -> String {
+    manifest(
+        "counter",
+        "counter",
+        "partition: { class: exclusive, lease: 2s }\nroute: { host: counter.mesh }\n",
+    )
+}
+
+async fn count(node: &Node) -> u64 {
+    node.answers("counter.mesh", CHANGE_TIMEOUT).await.trim().parse().unwrap()
+}
+
+async fn put(node: &Node, host: &str, path: &str, body: &[u8]) {
+    until(&format!("a write to {host}{path}"), CHANGE_TIMEOUT, async || {
+        web_put(node.ingress(), host, path, body.to_vec()).await.ok()?.status.is_success().then_some(())
+    })
+    .await;
+}
+
+async fn get(node: &Node, host: &str, path: &str) -> (u16, Vec<u8>) {
+    until(&format!("a read of {host}{path}"), CHANGE_TIMEOUT, async || {
+        let response = web(node.ingress(), host, path, "").await.ok()?;
+        (!response.status.is_server_error()).then(|| (response.status.as_u16(), response.body.to_vec()))
+    })
+    .await
+}
+
+/// Deploys a service that reads these secrets, and checks their values.
+async fn assert_secrets(node: &Node, secrets: &[(&str, &str)]) {
+    let names: Vec<&str> = secrets.iter().map(|(name, _)| *name).collect();
+    let spec = format!("uses: {{ secrets: [{}] }}\nroute: {{ host: config.mesh }}\n", names.join(", "));
+    node.deploy(&manifest("config", "read-config", &spec)).await;
+    for (name, value) in secrets {
+        let (_, body) = get(node, "config.mesh", &format!("/{name}")).await;
+        assert_eq!(String::from_utf8_lossy(&body).trim(), *value);
+    }
+}
+
+fn assert_no_failed_write(during: &str, writes: &[&Writes]) {
+    for (failures, longest) in writes.iter().map(|writes| writes.take_statistics()) {
+        println!("the longest write during {during} took {longest:?}");
+        assert!(failures.is_empty(), "during {during}: {failures:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn one_copy_grows_to_three_and_survives_upgrades_replacements_and_a_revocation() {
+    let _turn = turn().await;
+    let mut fleet = Fleet::found("a", &[]).await;
+    for text in [values("values"), objects(), counter(), values("kept")] {
+        fleet["a"].deploy(&text).await;
+    }
+    put(&fleet["a"], "kept.mesh", "/key", b"kept").await;
+    fleet["a"].run(&["delete", "kept"]).await.ok();
+    fleet["a"].set_secret("unused", "sesame").await;
+    let counted = count(&fleet["a"]).await;
+    let writes = [Writes::start(VALUES, &fleet["a"]).await, Writes::start(OBJECTS, &fleet["a"]).await];
+    let groups = ["values", "objects", "counter", "kept"];
+
+    let started = Instant::now();
+    let error = fleet.drain("a", &[]).await.failed();
+    assert!(started.elapsed() < secs(60), "waiting cannot help, so it fails before its timeout");
+    for expected in ["kept: a has the only reachable copy", "unused", "orbweave join"] {
+        assert!(error.contains(expected), "{error}");
+    }
+    fleet["a"].run(&["uncordon", "a"]).await.ok();
+    fleet.join("b", &[]).await;
+    fleet.join("c", &[]).await;
+    for group in groups {
+        assert_eq!(fleet.three_copies(group).await, ["a", "b", "c"]);
+    }
+
+    // A rolling upgrade without a spare node.
+    writes.iter().for_each(|writes| writes.through(&fleet["c"]));
+    let drained = fleet.drain("a", &[]).await;
+    assert!(drained.err.contains("2 copies of") && drained.err.contains("no spare node"), "{}", drained.err);
+    drained.ok();
+    fleet.down("a").await;
+    writes[0].until_more().await;
+    let error = fleet.drain("b", &[]).await.failed();
+    assert!(error.contains("values: the voters have no quorum without b"), "{error}");
+    assert!(error.contains("start a again"), "{error}");
+    fleet["a"].up().await;
+    fleet["c"].run(&["uncordon", "a"]).await.ok();
+    fleet.three_copies("values").await;
+    fleet.drain("b", &[]).await.ok();
+    fleet.down("b").await;
+    writes[0].until_more().await;
+    fleet["b"].up().await;
+    fleet["c"].run(&["uncordon", "b"]).await.ok();
+    for group in groups {
+        fleet.three_copies(group).await;
+    }
+
+    // With --keep-data the copies stay although there is a spare node. Without it they move.
+    fleet.join("d", &[]).await;
+    let drained = fleet.drain("a", &["--keep-data"]).await;
+    assert!(drained.err.contains("It stays a voter: --keep-data"), "{}", drained.err);
+    drained.ok();
+    assert_eq!(fleet.three_copies("values").await, ["a", "b", "c"]);
+    writes.iter().for_each(|writes| drop(writes.take_statistics()));
+    fleet.drain("a", &[]).await.ok();
+    assert_no_failed_write("a drain", &[&writes[0], &writes[1]]);
+    fleet.destroy("a");
+    fleet.join("e", &[]).await;
+    fleet.drain("b", &[]).await.ok();
+    fleet.destroy("b");
+
+    fleet.join("f", &[]).await;
+    fleet["d"].run(&["revoke", "c"]).await.ok();
+    fleet.destroy("c");
+    for group in groups {
+        assert_eq!(fleet.three_copies(group).await, ["d", "e", "f"]);
+    }
+    for writes in &writes {
+        writes.assert_none_lost(&fleet["f"]).await;
+    }
+    assert!(count(&fleet["f"]).await > counted);
+    fleet["f"].deploy(&values("kept")).await;
+    assert_eq!(get(&fleet["f"], "kept.mesh", "/key").await, (200, b"kept".to_vec()));
+    assert_secrets(&fleet["f"], &[("unused", "sesame")]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn named_voters_copy_first_a_dead_one_is_replaced_and_one_copy_can_be_recovered() {
+    let _turn = turn().await;
+    let links = tempfile::Builder::new().suffix(".toml").tempfile().unwrap();
+    std::fs::write(&links, "[default]\nclass = \"lan\"\nbits-per-s = 50_000_000\n").unwrap();
+    let flags = ["--links", links.path().to_str().unwrap(), "--replace-voters-after", "5s"];
+    let mut fleet = Fleet::found("a", &flags).await;
+    fleet.join("b", &flags).await;
+    fleet.join("c", &flags).await;
+    for text in [values("values"), objects(), counter(), values("dropped")] {
+        fleet["a"].deploy(&text).await;
+    }
+    put(&fleet["a"], "dropped.mesh", "/key", b"old").await;
+    // Enough that copying takes seconds.
+    let (large, body) = (if by_night() { 150 } else { 15 }, vec![7; 400_000]);
+    for n in 0..large {
+        put(&fleet["a"], "values.mesh", &format!("/large{n}"), &body).await;
+        put(&fleet["a"], "objects.mesh", &format!("/large{n}"), &body).await;
+    }
+    let counted = count(&fleet["a"]).await;
+    let writes = [Writes::start(VALUES, &fleet["a"]).await, Writes::start(OBJECTS, &fleet["a"]).await];
+    let error = fleet["a"].run(&["store", "recover", "values", "--yes"]).await.failed();
+    assert!(error.contains("has a quorum"), "{error}");
+
+    fleet.join("d", &flags).await;
+    writes.iter().for_each(|writes| drop(writes.take_statistics()));
+    fleet["a"].run(&["voters", "values", "--to", "a,b,d"]).await.ok();
+    assert!(!fleet.voters("values").await["before"].is_null(), "the change is visible while d copies");
+    fleet["a"].run(&["voters", "objects", "--to", "a,b,d", "--wait"]).await.ok();
+    assert!(fleet.voters("objects").await["before"].is_null());
+    assert_eq!(fleet.three_copies("values").await, ["a", "b", "d"]);
+    assert_no_failed_write("a change of voters", &[&writes[0], &writes[1]]);
+
+    fleet.destroy("b");
+    for group in ["values", "objects", "counter", "dropped"] {
+        assert_eq!(fleet.three_copies(group).await, ["a", "c", "d"]);
+    }
+    // Writes before this point have reached all three voters by the time of the loss.
+    let acknowledged = writes.each_ref().map(Writes::acknowledged);
+    for writes in writes {
+        writes.until_more().await;
+    }
+    fleet.destroy("a");
+    fleet.destroy("c");
+    for group in ["values", "objects", "counter"] {
+        until("the lost quorum is noticed", CHANGE_TIMEOUT, async || {
+            (fleet.voters(group).await["group"]["copies"] == 1).then_some(())
+        })
+        .await;
+        let error = fleet["d"].run(&["store", "recover", group]).await.failed();
+        assert!(error.contains("are lost") && error.contains("--yes"), "{error}");
+        fleet["d"].run(&["store", "recover", group, "--yes"]).await.ok();
+    }
+    VALUES.assert_has(&fleet["d"], &acknowledged[0]).await;
+    OBJECTS.assert_has(&fleet["d"], &acknowledged[1]).await;
+    for (n, host) in (0..large).flat_map(|n| [(n, "values.mesh"), (n, "objects.mesh")]) {
+        assert!(get(&fleet["d"], host, &format!("/large{n}")).await == (200, body.clone()), "{host} {n}");
+    }
+    assert!(count(&fleet["d"]).await > counted);
+
+    // `delete --data` frees a name whose voters have no quorum.
+    fleet["d"].run(&["delete", "dropped", "--data"]).await.ok();
+    fleet["d"].deploy(&values("dropped")).await;
+    put(&fleet["d"], "dropped.mesh", "/new", b"new").await;
+    assert_eq!(get(&fleet["d"], "dropped.mesh", "/key").await.0, 404);
+
+    fleet.join("e", &flags).await;
+    fleet.join("f", &flags).await;
+    assert_eq!(fleet.three_copies("values").await, ["d", "e", "f"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn nothing_acknowledged_is_lost_when_every_machine_is_replaced_and_a_zone_dies() {
+    let _turn = turn().await;
+    let (zones, rounds): (&[&str], _) = match by_night() {
+        true => (&["east", "west", "north", "east", "west"], 2),
+        false => (&["east", "west", "north"], 1),
+    };
+    let name = |machine: usize, round: u32| format!("{}{machine}-{round}", zones[machine]);
+    let mut fleet = Fleet::found(&name(0, 0), &["--zone", zones[0]]).await;
+    let desk = "messages: { publish: [orders.new] }\nroute: { host: desk.mesh }\n";
+    for text in [values("values"), objects(), manifest("desk", "publish-request", desk)] {
+        fleet.any().deploy(&text).await;
+    }
+    fleet.any().set_secret("first", "sesame").await;
+    let mut writes = Vec::new();
+    for service in [VALUES, OBJECTS, MESSAGES] {
+        writes.push(Writes::start(service, fleet.any()).await);
+    }
+    for (machine, zone) in zones.iter().enumerate().skip(1) {
+        fleet.join(&name(machine, 0), &["--zone", zone]).await;
+    }
+    let mut rotated = String::new();
+    for (round, machine) in
+        (0..rounds).flat_map(|round| (0..zones.len()).map(move |machine| (round, machine)))
+    {
+        let (old, new) = (name(machine, round), name(machine, round + 1));
+        fleet.join(&new, &["--zone", zones[machine]]).await;
+        rotated = format!("set on {old}");
+        fleet[&old].set_secret("rotated", &rotated).await;
+        writes.iter().for_each(|writes| writes.through(&fleet[&new]));
+        fleet.drain(&old, &[]).await.ok();
+        fleet.down(&old).await;
+        fleet.destroy(&old);
+        for writes in &writes {
+            writes.until_more().await;
+        }
+    }
+    // New stores span the zones from the start.
+    fleet.any().deploy(&values("late")).await;
+    put(fleet.any(), "late.mesh", "/key", b"late").await;
+    for group in ["values", "objects", "late"] {
+        let voters = fleet.three_copies(group).await;
+        assert_eq!(voters.iter().map(|name| &name[..4]).collect::<BTreeSet<_>>().len(), 3, "{voters:?}");
+    }
+
+    let east: Vec<String> =
+        fleet.running().map(|node| node.name.clone()).filter(|n| n.starts_with("east")).collect();
+    east.iter().for_each(|name| fleet[name].kill());
+    writes[2].through(fleet.any());
+    for writes in &writes[..2] {
+        writes.assert_none_lost(fleet.any()).await;
+    }
+    assert_eq!(get(fleet.any(), "late.mesh", "/key").await, (200, b"late".to_vec()));
+    assert_secrets(fleet.any(), &[("first", "sesame"), ("rotated", &rotated)]).await;
+
+    // A message is on one disk, so those that wait in the zone arrive when it is back.
+    for name in &east {
+        fleet[name].up().await;
+    }
+    let published: BTreeSet<String> =
+        writes[2].acknowledged().into_iter().map(|n| MESSAGES.body(n)).collect();
+    let written = writes.drain(..).map(|writes| writes.acknowledged().len()).collect::<Vec<_>>();
+    fleet
+        .any()
+        .deploy(&manifest("kitchen", "print-message", "messages: { subscribe: [orders.new] }\n"))
+        .await;
+    until("every acknowledged message", CHANGE_TIMEOUT, async || {
+        let mut log = String::new();
+        for node in fleet.running() {
+            log.push_str(&node.run(&["logs", "kitchen", "--here", "--raw"]).await.out);
+        }
+        published.is_subset(&log.split_whitespace().map(str::to_owned).collect()).then_some(())
+    })
+    .await;
+    println!("values, objects and messages that were acknowledged and found: {written:?}");
+}

@@ -10,7 +10,7 @@ use std::str::FromStr;
 const RELAY_LIMIT_MIN: Memory = Memory(16 << 10);
 
 /// How a node is reached, and whether it relays for others.
-#[derive(Debug, Clone, PartialEq, Args)]
+#[derive(Debug, Clone, Default, PartialEq, Args)]
 pub struct NetworkArgs {
     /// An IP address or DNS name at which other nodes reach this one, such as a cloud VM's public address; may be
     /// repeated [default port: the mesh port]

@@ -3,7 +3,6 @@
 use super::super::settings::{INSTANCES_MAX, PORT_MAX, absolute};
 use super::compile::CompileArgs;
 use super::folder::FolderArg;
-use super::network::NetworkArgs;
 use clap::{Args, ValueEnum};
 use orbweave_ingress::proxies::IpRange;
 use orbweave_input::address::HostPort;
@@ -35,9 +34,6 @@ pub struct NodeArgs {
     /// A node to dial first, by IP address or DNS name, with its mesh port; may be repeated
     #[arg(long = "peer", value_name = "NODEID@HOST:PORT")]
     pub peers: Vec<PeerArg>,
-    /// Advertised addresses, relaying, the TCP fallback and port mapping.
-    #[command(flatten)]
-    pub network: NetworkArgs,
     /// Do not look for nodes on the local network
     #[arg(long)]
     pub no_mdns: bool,
@@ -118,16 +114,6 @@ pub enum Forget {
     Listen,
     /// Nodes to ask first
     Peer,
-    /// The advertised addresses
-    Advertise,
-    /// That the node does not relay
-    NoRelay,
-    /// The relay's rate limit
-    RelayLimit,
-    /// The additional TCP port
-    FallbackPort,
-    /// Port mapping
-    PortMapping,
     /// That there is no look at the local network
     NoMdns,
     /// That there is no gossip
@@ -182,7 +168,6 @@ impl NodeArgs {
         args.extend(self.instances.map(|n| format!("--instances={n}")));
         args.extend(self.labels.iter().map(|l| format!("--label={}={}", l.key, l.value)));
         args.extend(self.peers.iter().map(|p| format!("--peer={}@{}", p.node, p.address)));
-        args.extend(self.network.to_args());
         args.extend(self.cpu.map(|cpu| format!("--cpu={cpu}")));
         args.extend(self.memory.map(|memory| format!("--memory={memory}")));
         args.extend(self.accelerators.map(|n| format!("--accelerators={n}")));

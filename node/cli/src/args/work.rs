@@ -3,6 +3,7 @@
 use super::{OutputArg, RegistryArgs};
 use clap::{Args, Subcommand};
 use orbweave_input::manifest::quantity::{self, Span};
+use orbweave_model::uses::SharedName;
 use orbweave_model::{WorkloadName, limit};
 use std::path::PathBuf;
 use std::str::FromStr;
@@ -151,7 +152,7 @@ pub struct CordonArgs {
 pub struct DrainArgs {
     /// The node, by name or by the beginning of its id
     pub node: String,
-    /// Wait until it holds nothing any more
+    /// Wait until stopping the node loses neither data nor a quorum; otherwise fail, and list what is at risk
     #[arg(long)]
     pub wait: bool,
     /// How long to wait
@@ -160,6 +161,14 @@ pub struct DrainArgs {
     /// The operator's key [default: operator.key of the state directory]
     #[arg(long, value_name = "FILE")]
     pub operator_key: Option<PathBuf>,
+}
+
+/// The flags of `drain` that [`DrainArgs`] lacks.
+#[derive(Debug, Args)]
+pub(crate) struct DrainFlags {
+    /// For short maintenance: keep the node's copies of data in place, unless it is down for an hour
+    #[arg(long)]
+    pub keep_data: bool,
 }
 
 /// `scale`
@@ -194,12 +203,13 @@ fn replicas(text: &str) -> Result<u32, String> {
 /// `voters`
 #[derive(Debug, Args)]
 pub struct VotersArgs {
-    /// The workload
+    /// The workload, or shared:NAME[.NAMESPACE]
+    #[arg(value_parser = SharedName::parse_owner)]
     pub name: WorkloadName,
-    /// Others for those that are not alive, or out of service
+    /// Replace voters that are dead or out of service now, without the usual delay
     #[arg(long, conflicts_with = "to")]
     pub replace: bool,
-    /// These nodes instead, of the same zone: 1 to 5, best 3 or 5
+    /// Move to these nodes: 1 to 5, best 3 or 5; for exclusive work, of one zone
     #[arg(long, value_name = "NODE", value_delimiter = ',')]
     pub to: Vec<String>,
     /// The operator's key [default: operator.key of the state directory]
@@ -208,4 +218,15 @@ pub struct VotersArgs {
     /// How to list
     #[command(flatten)]
     pub output: OutputArg,
+}
+
+/// The flags of `voters` that [`VotersArgs`] lacks.
+#[derive(Debug, Args)]
+pub(crate) struct VotersFlags {
+    /// Wait until the new voters have all data
+    #[arg(long)]
+    pub wait: bool,
+    /// How long to wait
+    #[arg(long, value_name = "TIME", default_value = "10m", requires = "wait", value_parser = Span::of_call)]
+    pub timeout: Span,
 }

@@ -42,7 +42,7 @@ pub(crate) trait Others {
     fn holders(&self, workload: &WorkloadName) -> Vec<NodeId>;
     /// The nodes through which a workload is reached that runs in another zone, the nearest first.
     fn gateways(&self, workload: &WorkloadName) -> Vec<NodeId>;
-    /// Linked nodes on land that take new work, the nearest first.
+    /// Linked nodes on land that take new work, the nearest first: of this zone, or if it has none, of others.
     fn neighbours(&self) -> Vec<NodeId>;
     /// The hosts to which this node is attached, where it is on scheduled links.
     fn hosts(&self) -> Vec<NodeId>;

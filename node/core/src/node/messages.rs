@@ -140,6 +140,12 @@ impl Others for Rest<'_> {
             is_open && self.counts(*node) && !self.links.is_scheduled(*node)
         };
         let mut nodes: Vec<NodeId> = self.links.linked().filter(takes_work).collect();
+        if nodes.is_empty() {
+            let is_open = |node: &NodeId| self.catalogue.service(*node) == Service::Open;
+            nodes.extend(
+                self.links.linked_remote().filter(|node| is_open(node) && !self.links.is_scheduled(*node)),
+            );
+        }
         nodes.sort_by_key(|node| (self.links.rtt(*node).unwrap_or(Duration::MAX), *node));
         nodes
     }

@@ -82,7 +82,7 @@ async fn own(handle: &NodeHandle) -> ZoneContent {
 }
 
 /// Asks a gateway of each other zone, or where this node has no link to them, one of its own zone.
-async fn ask(handle: &NodeHandle) {
+pub async fn ask(handle: &NodeHandle) {
     let zones = handle.ask(Node::zones).await.unwrap_or_default();
     if zones.len() < 2 {
         handle.beyond().state().zones.clear();

@@ -7,6 +7,7 @@
 //! object. A chunk of one line feed ends what is remembered; what follows is new.
 
 use super::network::diagnosis::{self, LINK_LIST_BYTES_MAX};
+use super::routes::drain;
 use super::{NodeHandle, asking, beyond, doctor, holders, journal, migration};
 use crate::api::backend::{Backend, Elsewhere, Source};
 use crate::api::line::Missing;
@@ -53,13 +54,15 @@ struct Request {
     /// 1: logs, 2: events, 3: the job of this name, 4: all jobs, 5: whether the
     /// reader can be reached, 6: how the replicas are that the node holds, and what can be called of this
     /// workload, 7: what is in its zone, 8: what is in the others, 9: how far the migration of this
-    /// workload's store is, 10: the node's links. Others are refused.
+    /// workload's store is, 10: the node's links, 11: its report on the drain of `node`. Others are refused.
     #[n(0)]
     what: u8,
     #[n(1)]
     workload: WorkloadName,
     #[n(2)]
     follow: bool,
+    #[n(3)]
+    node: Option<NodeId>,
 }
 
 /// Answers a member that reads.
@@ -77,11 +80,17 @@ async fn answer(
     recv: &mut RecvStream,
 ) -> io::Result<()> {
     let asked = frame::read_head("a question", recv, REQUEST_BYTES_MAX);
-    let Request { what, workload, follow } = timeout(PATIENCE, asked).await??;
+    let Request { what, workload, follow, node } = timeout(PATIENCE, asked).await??;
     // Never refused for lack of a place, since a refusal identifies an older version.
     if what == 10 {
         let _place = timeout(PATIENCE, READERS.acquire()).await?;
         return reply(send, diagnosis::link_list(handle).await, LINK_LIST_BYTES_MAX).await;
+    }
+    if let (11, Some(drained)) = (what, node) {
+        let _place = timeout(PATIENCE, READERS.acquire()).await?;
+        let report =
+            drain::report(handle, drained).await.ok_or_else(|| io::Error::other("this node is stopping"))?;
+        return reply(send, report, drain::REPORT_BYTES_MAX).await;
     }
     let Ok(_place) = READERS.try_acquire() else { return frame::close_body(send, false).await };
     match what {
@@ -142,6 +151,14 @@ pub async fn ask_links(handle: &NodeHandle, node: NodeId) -> io::Result<LinkList
     frame::read_sole_head("a node's list of links", &mut recv, LINK_LIST_BYTES_MAX).await
 }
 
+/// Queries a node for its report on the drain of `drained`.
+pub async fn ask_drain(handle: &NodeHandle, node: NodeId, drained: NodeId) -> io::Result<drain::StopReport> {
+    let workload = "all".parse().map_err(io::Error::other)?;
+    let mut recv =
+        open(handle, node, &Request { what: 11, workload, follow: false, node: Some(drained) }).await?;
+    frame::read_sole_head("a node's report on a drain", &mut recv, drain::REPORT_BYTES_MAX).await
+}
+
 /// What a node tells of its own zone, or of the others.
 pub async fn ask_zones(handle: &NodeHandle, node: NodeId, others: bool) -> io::Result<beyond::Told> {
     let mut recv = question(handle, node, if others { 8 } else { 7 }, None).await?;
@@ -167,8 +184,12 @@ async fn question(
 ) -> io::Result<RecvStream> {
     let workload =
         workload.map_or_else(|| "all".parse(), |name| Ok(name.clone())).map_err(io::Error::other)?;
+    open(handle, node, &Request { what, workload, follow: false, node: None }).await
+}
+
+async fn open(handle: &NodeHandle, node: NodeId, request: &Request) -> io::Result<RecvStream> {
     let (mut send, recv) = handle.net().open(node, StreamKind::Admin).await.map_err(io::Error::other)?;
-    let head = frame::head_bytes(&Request { what, workload, follow: false }, REQUEST_BYTES_MAX);
+    let head = frame::head_bytes(request, REQUEST_BYTES_MAX);
     send.write_all(&head.ok_or_else(|| io::Error::other("the question is too long"))?).await?;
     send.finish()?;
     Ok(recv)
@@ -245,7 +266,7 @@ pub async fn elsewhere(
     workload: &WorkloadName,
     follow: bool,
 ) -> Elsewhere {
-    let request = Request { what: what as u8, workload: workload.clone(), follow };
+    let request = Request { what: what as u8, workload: workload.clone(), follow, node: None };
     let (pieces, mut read) = mpsc::channel(QUEUE);
     let mut asked = BTreeSet::new();
     ask_new(handle, &request, &mut asked, &pieces).await;
@@ -412,7 +433,7 @@ mod tests {
 
     #[test]
     fn the_request_has_the_bytes_that_it_always_had() {
-        let request = Request { what: 2, workload: "hello".parse().unwrap(), follow: true };
+        let request = Request { what: 2, workload: "hello".parse().unwrap(), follow: true, node: None };
         let bytes = frame::head_bytes(&request, REQUEST_BYTES_MAX).unwrap();
         assert_eq!(data_encoding::HEXLOWER.encode(&bytes), "0000000ca30002016568656c6c6f02f5");
     }

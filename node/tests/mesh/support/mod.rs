@@ -3,6 +3,7 @@
 mod bomb;
 mod browser;
 mod clock;
+mod fleet;
 mod keys;
 mod load;
 mod node;
@@ -10,16 +11,19 @@ mod ports;
 mod routes;
 mod servers;
 mod web;
+mod writes;
 
 pub use bomb::compile_bomb;
 pub use browser::Browser;
 pub use clock::{faketime, up_at};
+pub use fleet::{CHANGE_TIMEOUT, Fleet};
 pub use keys::Keys;
 pub use load::Load;
 pub use node::{Mesh, Node, ORBWEAVE, Said, damage};
 pub use routes::ROUTES;
 pub use servers::{PASSWORD, Server};
 pub use web::{Web, web, web_announced, web_chunked, web_form, web_method, web_put};
+pub use writes::{Service, Writes};
 
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};

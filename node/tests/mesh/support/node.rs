@@ -60,6 +60,8 @@ pub struct Node {
     pub port: u16,
     pub client: Client,
     pub flags: Vec<String>,
+    /// The library of libfaketime, and the seconds by which it shifts the clock of the node and its commands.
+    pub clock: Option<(PathBuf, i64)>,
     log: PathBuf,
     child: Option<Child>,
 }
@@ -75,6 +77,7 @@ impl Node {
             dir,
             port: ports::four(),
             flags: flags.iter().map(|&flag| flag.to_owned()).collect(),
+            clock: None,
             log: root.join(format!("{name}.log")),
             child: None,
         }
@@ -83,6 +86,15 @@ impl Node {
     /// The cache of a user who runs the nodes of this mesh and no others.
     fn cache_home(&self) -> PathBuf {
         self.log.with_file_name("cache")
+    }
+
+    fn clock_variables(&self) -> Vec<(&str, String)> {
+        let Some((library, shift)) = &self.clock else { return Vec::new() };
+        vec![
+            ("LD_PRELOAD", library.display().to_string()),
+            ("FAKETIME", format!("{shift:+}")),
+            ("FAKETIME_DONT_FAKE_MONOTONIC", "1".to_owned()),
+        ]
     }
 
     /// Where these nodes share compiled components.
@@ -106,7 +118,7 @@ impl Node {
         command.arg("--dir").arg(self.dir.path()).args(args);
         command.env_remove("ORBWEAVE_DIR").env_remove("ORBWEAVE_ADMIN").stdin(Stdio::null());
         command.env_remove("CACHE_DIRECTORY").env("XDG_CACHE_HOME", self.cache_home());
-        command.kill_on_drop(true);
+        command.envs(self.clock_variables()).kill_on_drop(true);
         let output = tokio::time::timeout(COMMAND_TIME_MAX, command.output()).await;
         output.unwrap_or_else(|_| panic!("orbweave {args:?} hangs")).unwrap()
     }
@@ -148,7 +160,7 @@ impl Node {
         let log = OpenOptions::new().create(true).append(true).open(&self.log).unwrap();
         command.env_remove("ORBWEAVE_DIR").env_remove("ORBWEAVE_ADMIN");
         command.env_remove("CACHE_DIRECTORY").env("XDG_CACHE_HOME", self.cache_home());
-        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
+        command.envs(self.clock_variables()).stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
         self.child = Some(command.spawn().unwrap());
     }
 

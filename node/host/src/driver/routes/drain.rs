@@ -1,8 +1,219 @@
-//! What stopping a node would put at risk.
+//! Collects what stopping a node would put at risk: from this node's state, the drained node and its fellow voters.
 
-use crate::driver::NodeHandle;
-use axum::Router;
+mod assess;
+
+use crate::api::drain::{CordonView, DrainView};
+use crate::api::types::{NodeState, NodeView, Service, ZoneState};
+use crate::api::{ApiError, Backend};
+use crate::driver::{NodeHandle, beyond, relay, secrets};
+use assess::{Facts, Reply};
+use axum::extract::{Path, State};
+use axum::routing::get;
+use axum::{Json, Router};
+use futures::future::join_all;
+use minicbor::{Decode, Encode};
+use orbweave_core::durability::VoterState;
+use orbweave_core::job::outcome::JobReport;
+use orbweave_core::job::ticket::JobSpec;
+use orbweave_core::messages::Way;
+use orbweave_core::{Node, cordon};
+use orbweave_model::{NodeId, WorkloadName};
+use orbweave_state::record::Record;
+use orbweave_trust::Strict;
+use std::collections::BTreeSet;
+use std::io::ErrorKind;
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// The longest [`StopReport`].
+pub const REPORT_BYTES_MAX: usize = 16 * 1024;
+const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
+/// Jobs that a report names.
+const JOBS_MAX: usize = 64;
+/// Other nodes that must confirm the drain record.
+const WITNESSES_MAX: usize = 32;
 
 pub fn reading() -> Router<NodeHandle> {
     Router::new()
+        .route("/v1/nodes/everywhere", get(everywhere))
+        .route("/v1/nodes/{id}/cordon", get(cordon_of))
+        .route("/v1/nodes/{id}/drain", get(drain))
+}
+
+/// A node's response to a query about a drain. Only the drained node fills in more than `generation`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
+#[cbor(map)]
+pub struct StopReport {
+    /// Of the newest cordon record that it has for the drained node.
+    #[n(0)]
+    generation: u64,
+    #[n(1)]
+    replicas: u32,
+    #[n(2)]
+    messages: u64,
+    /// Those of the messages that no other node can take over.
+    #[n(3)]
+    stranded_messages: u64,
+    /// Unfinished jobs whose other coordinators are no majority.
+    #[n(4)]
+    running_jobs: Vec<WorkloadName>,
+    /// Finished jobs of which the same is true.
+    #[n(5)]
+    finished_jobs: Vec<WorkloadName>,
+}
+
+/// This node's report on the drain of `drained`.
+pub async fn report(handle: &NodeHandle, drained: NodeId) -> Option<StopReport> {
+    let (mut report, jobs, alive) = handle
+        .ask(move |node| {
+            let generation = node.cordon(drained).map_or(0, |(cordon, _)| cordon.generation);
+            let mut report = StopReport { generation, ..StopReport::default() };
+            if drained != node.id() {
+                return (report, Vec::new(), Vec::new());
+            }
+            report.replicas = node.workloads().iter().map(|known| node.held_of(&known.name, drained)).sum();
+            for queue in node.message_queues() {
+                report.messages += queue.messages as u64;
+                report.stranded_messages += if queue.way == Way::Nowhere { queue.messages as u64 } else { 0 };
+            }
+            (report, node.jobs(None), node.alive())
+        })
+        .await?;
+    for (name, is_finished) in jobs.iter().filter_map(|job| depends_on_this_node(handle, job, &alive)) {
+        let list = if is_finished { &mut report.finished_jobs } else { &mut report.running_jobs };
+        if list.len() < JOBS_MAX {
+            list.push(name);
+        }
+    }
+    Some(report)
+}
+
+/// The job's name and whether it is finished, if its other live coordinators are no majority.
+fn depends_on_this_node(
+    handle: &NodeHandle,
+    job: &JobReport,
+    alive: &[NodeId],
+) -> Option<(WorkloadName, bool)> {
+    let ticket = Record::open(&job.ticket, handle.mesh(), &Strict).ok()?;
+    let spec = JobSpec::of(&ticket).ok()?;
+    let others = spec.stewards.iter().filter(|node| **node != handle.id() && alive.contains(node));
+    let is_finished = spec.cancelled || job.lots.len() >= spec.lots() as usize;
+    (others.count() < spec.majority()).then_some((ticket.id().key.parse().ok()?, is_finished))
+}
+
+/// The nodes of this zone, and those of other zones as they were last reported.
+async fn all_nodes(handle: &NodeHandle) -> Vec<NodeView> {
+    let mut nodes = handle.nodes().await;
+    let zones = handle.zones().await;
+    for content in beyond::known(handle) {
+        let is_lost = zones.iter().any(|zone| zone.name == content.zone && zone.state == ZoneState::Lost);
+        let state = |node: &NodeView| if is_lost { NodeState::Down } else { node.state };
+        nodes.extend(content.nodes.into_iter().map(|node| NodeView { state: state(&node), ..node }));
+    }
+    nodes
+}
+
+async fn everywhere(State(handle): State<NodeHandle>) -> Json<Vec<NodeView>> {
+    beyond::ask(&handle).await;
+    Json(all_nodes(&handle).await)
+}
+
+fn node_id(text: &str) -> Result<NodeId, ApiError> {
+    text.parse::<NodeId>().map_err(|error| ApiError::bad_request(error.to_string()))
+}
+
+fn stopping() -> ApiError {
+    ApiError::unavailable("the node is stopping")
+}
+
+async fn cordon_of(
+    State(handle): State<NodeHandle>,
+    Path(id): Path<String>,
+) -> Result<Json<CordonView>, ApiError> {
+    let id = node_id(&id)?;
+    let view = move |node: &Node| {
+        let Some((record, since)) = node.cordon(id) else { return CordonView::default() };
+        let service = match record.service {
+            cordon::Service::Open => Service::Open,
+            cordon::Service::Cordoned => Service::Cordoned,
+            cordon::Service::Drained => Service::Drained,
+        };
+        CordonView {
+            service,
+            generation: record.generation,
+            since_ms: since.0,
+            keeps_data: node.keeps_data(id),
+        }
+    };
+    handle.ask(view).await.map(Json).ok_or_else(stopping)
+}
+
+async fn drain(
+    State(handle): State<NodeHandle>,
+    Path(id): Path<String>,
+) -> Result<Json<DrainView>, ApiError> {
+    let id = node_id(&id)?;
+    let own = if is_gone(&handle, id).await { Reply::Gone } else { query(&handle, id, id).await };
+    let (mut facts, witnesses) =
+        handle.ask(move |node| local_facts(node, id, own)).await.ok_or_else(stopping)?;
+    facts.secrets = secrets::at_risk(&handle, id).await;
+    let view = facts.assess();
+    if !view.blockers.is_empty() {
+        return Ok(Json(view));
+    }
+    // This also finds a voter that has died and is still listed as alive.
+    let replies = join_all(witnesses.iter().map(|(witness, _)| query(&handle, *witness, id))).await;
+    facts.witnesses = witnesses.into_iter().map(|(_, name)| name).zip(replies).collect();
+    Ok(Json(facts.assess()))
+}
+
+/// The facts that need no query, and the nodes that must confirm the drain record.
+fn local_facts(node: &Node, id: NodeId, own: Reply) -> (Facts, Vec<(NodeId, String)>) {
+    let risks = node.risks_of_stopping(id);
+    let mut groups = node.voter_groups();
+    groups.retain(|group| {
+        group.voters.iter().any(|voter| voter.node == id)
+            || risks.iter().any(|risk| risk.workload == group.workload)
+    });
+    let voters = groups.iter().flat_map(|group| &group.voters);
+    let live = voters.filter(|voter| matches!(voter.state, VoterState::Ready | VoterState::Copying(_)));
+    let mut witnesses: BTreeSet<NodeId> = live.map(|voter| voter.node).collect();
+    let is_other = |other: &NodeId| *other != id && *other != node.id();
+    if id == node.id() {
+        // Otherwise the record could exist on the drained node alone.
+        witnesses
+            .extend(node.alive().into_iter().find(|other| is_other(other) && !node.is_scheduled(*other)));
+    }
+    let witnesses = witnesses.into_iter().filter(is_other).take(WITNESSES_MAX);
+    let facts = Facts {
+        node: id,
+        name: node.name(id),
+        generation: node.cordon(id).map_or(0, |(cordon, _)| cordon.generation),
+        is_drained: node.service(id) == cordon::Service::Drained,
+        keeps_data: node.keeps_data(id),
+        risks,
+        groups,
+        secrets: Vec::new(),
+        own,
+        witnesses: Vec::new(),
+    };
+    (facts, witnesses.map(|witness| (witness, node.name(witness))).collect())
+}
+
+/// Whether the node is stopped or dead, or its whole zone is.
+async fn is_gone(handle: &NodeHandle, id: NodeId) -> bool {
+    let is_down = |node: &NodeView| matches!(node.state, NodeState::Down | NodeState::Left);
+    all_nodes(handle).await.iter().any(|node| node.id == id && is_down(node))
+}
+
+async fn query(handle: &NodeHandle, node: NodeId, drained: NodeId) -> Reply {
+    if node == handle.id() {
+        return report(handle, drained).await.map_or(Reply::Silent, Reply::Report);
+    }
+    match timeout(QUERY_TIMEOUT, relay::ask_drain(handle, node, drained)).await {
+        Ok(Ok(report)) => Reply::Report(report),
+        // An older version responds with an abort marker, which is not a valid head.
+        Ok(Err(error)) if error.kind() == ErrorKind::InvalidData => Reply::TooOld,
+        Ok(Err(_)) | Err(_) => Reply::Silent,
+    }
 }

@@ -1,0 +1,92 @@
+//! The whole command line: the released [`Cli`], and the subcommands and flags that were added since.
+//!
+//! Callers can match [`Command`] and fill in its argument structs, so these cannot grow. Add a subcommand to
+//! [`AddedCommand`]. For flags of a released subcommand, add a struct in [`command`] and read it with [`Flags::read`].
+
+use super::node_flags::{self, NodeFlags};
+use super::{Cli, Command, GlobalArgs, JoinArgs, UpArgs};
+use crate::store::StoreCommand;
+use clap::error::ErrorKind;
+use clap::{ArgMatches, Args, CommandFactory, FromArgMatches, Subcommand};
+
+/// Subcommands that the released [`Command`] lacks.
+#[derive(Debug, Subcommand)]
+pub(crate) enum AddedCommand {
+    /// List, read, back up, restore or recover the stores of the mesh
+    #[command(subcommand)]
+    Store(StoreCommand),
+}
+
+/// The definition for parsing, help and completion.
+pub(crate) fn command() -> clap::Command {
+    let released = Cli::command()
+        .mut_subcommand("up", node_flags::add_to)
+        .mut_subcommand("join", node_flags::add_to)
+        .mut_subcommand("drain", with::<super::DrainFlags>)
+        .mut_subcommand("revoke", with::<crate::trust::RevokeFlags>)
+        .mut_subcommand("voters", with::<super::VotersFlags>);
+    let after_voters = released.find_subcommand("voters").map_or(0, clap::Command::get_display_order);
+    keeping_about(released, AddedCommand::augment_subcommands)
+        .mut_subcommand("store", |store| store.display_order(after_voters))
+}
+
+/// Adds the flags `F` to a subcommand.
+pub(super) fn with<F: Args>(command: clap::Command) -> clap::Command {
+    keeping_about(command, F::augment_args)
+}
+
+/// Derived code replaces the command's description with its type's doc comment.
+fn keeping_about(command: clap::Command, augment: fn(clap::Command) -> clap::Command) -> clap::Command {
+    let about = command.get_about().cloned().unwrap_or_default();
+    augment(command).about(about).long_about(None)
+}
+
+/// A parsed command line.
+#[derive(Debug)]
+pub(crate) struct Line {
+    pub global: GlobalArgs,
+    pub action: Action,
+}
+
+/// The subcommand of a [`Line`].
+#[derive(Debug)]
+pub(crate) enum Action {
+    Released(Box<Command>, Flags),
+    Added(AddedCommand),
+}
+
+/// The flags that were added to a released subcommand.
+#[derive(Debug)]
+pub(crate) struct Flags {
+    matches: ArgMatches,
+    /// The default, except for `up` and `join`.
+    pub node: Box<NodeFlags>,
+}
+
+impl Flags {
+    /// `F` must be the struct that [`command`] adds to this subcommand.
+    pub fn read<F: FromArgMatches>(&self) -> Result<F, crate::Failure> {
+        F::from_arg_matches(&self.matches).map_err(crate::Failure::new)
+    }
+}
+
+impl Line {
+    /// Converts the matches of [`command`].
+    pub fn from_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        let global = GlobalArgs::from_arg_matches(matches)?;
+        let (name, own) =
+            matches.subcommand().ok_or_else(|| clap::Error::new(ErrorKind::MissingSubcommand))?;
+        if AddedCommand::has_subcommand(name) {
+            return Ok(Self { global, action: Action::Added(AddedCommand::from_arg_matches(matches)?) });
+        }
+        let (command, node) = match name {
+            "up" => node_flags::read(own, |up: &mut UpArgs| &mut up.node)
+                .map(|(args, flags)| (Command::Up(args), flags))?,
+            "join" => node_flags::read(own, |join: &mut JoinArgs| &mut join.up.node)
+                .map(|(args, flags)| (Command::Join(args), flags))?,
+            _ => (Command::from_arg_matches(matches)?, NodeFlags::default()),
+        };
+        let flags = Flags { matches: own.clone(), node: Box::new(node) };
+        Ok(Self { global, action: Action::Released(Box::new(command), flags) })
+    }
+}

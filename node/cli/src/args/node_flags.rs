@@ -1,0 +1,135 @@
+//! Flags of `up` and `join` that the released [`NodeArgs`] lacks.
+
+use super::line::with;
+use super::network::NetworkArgs;
+use super::node::{Forget, NodeArgs};
+use clap::builder::{EnumValueParser, PossibleValue};
+use clap::error::ErrorKind;
+use clap::{ArgMatches, Args, FromArgMatches, ValueEnum};
+use orbweave_input::manifest::quantity::{QuantityError, Span};
+use std::fmt;
+use std::str::FromStr;
+use std::sync::LazyLock;
+use std::time::Duration;
+
+const DELAY_MIN: Duration = Duration::from_secs(1);
+const DELAY_MAX: Duration = Duration::from_secs(30 * 24 * 3_600);
+
+/// They are remembered in node.yaml, like those of [`NodeArgs`].
+#[derive(Debug, Clone, Default, PartialEq, Args)]
+pub(crate) struct NodeFlags {
+    #[command(flatten)]
+    pub network: NetworkArgs,
+    /// How long a voter may be dead or stopped before its data is copied to another node; use the same value on all
+    /// nodes [default: 5m]
+    #[arg(long, value_name = "DURATION")]
+    pub replace_voters_after: Option<Delay>,
+    /// How long unused components and job data stay on disk [default: 1h]
+    #[arg(long, value_name = "DURATION")]
+    pub reclaim_after: Option<Delay>,
+    /// The values of `--forget` that name one of these flags.
+    #[arg(skip)]
+    pub forgotten: Vec<ForgetFlag>,
+}
+
+impl NodeFlags {
+    /// The same flags as text, for the process in the background.
+    pub fn to_args(&self) -> Vec<String> {
+        let mut args = self.network.to_args();
+        args.extend(self.replace_voters_after.map(|delay| format!("--replace-voters-after={delay}")));
+        args.extend(self.reclaim_after.map(|delay| format!("--reclaim-after={delay}")));
+        let forgotten = self.forgotten.iter().filter_map(ValueEnum::to_possible_value);
+        args.extend(forgotten.map(|flag| format!("--forget={}", flag.get_name())));
+        args
+    }
+}
+
+/// A flag of [`NodeFlags`], as a value of `--forget`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(crate) enum ForgetFlag {
+    /// The advertised addresses
+    Advertise,
+    /// That the node does not relay
+    NoRelay,
+    /// The relay's rate limit
+    RelayLimit,
+    /// The additional TCP port
+    FallbackPort,
+    /// Port mapping
+    PortMapping,
+    /// The delay before a voter is replaced
+    ReplaceVotersAfter,
+    /// The delay before unused data is removed
+    ReclaimAfter,
+}
+
+/// Any value of `--forget`.
+#[derive(Debug, Clone, Copy)]
+enum AnyForget {
+    Released(Forget),
+    Added(ForgetFlag),
+}
+
+impl ValueEnum for AnyForget {
+    fn value_variants<'a>() -> &'a [Self] {
+        static ALL: LazyLock<Vec<AnyForget>> = LazyLock::new(|| {
+            let released = Forget::value_variants().iter().filter(|flag| **flag != Forget::All);
+            let added = ForgetFlag::value_variants().iter().copied().map(AnyForget::Added);
+            let all = AnyForget::Released(Forget::All);
+            released.copied().map(AnyForget::Released).chain(added).chain([all]).collect()
+        });
+        &ALL
+    }
+
+    fn to_possible_value(&self) -> Option<PossibleValue> {
+        match self {
+            Self::Released(flag) => flag.to_possible_value(),
+            Self::Added(flag) => flag.to_possible_value(),
+        }
+    }
+}
+
+/// Adds the flags to `up` or `join`. Help lists `--forget` last.
+pub(super) fn add_to(command: clap::Command) -> clap::Command {
+    with::<NodeFlags>(command).mut_arg("forget", |forget| {
+        forget.value_parser(EnumValueParser::<AnyForget>::new()).display_order(900)
+    })
+}
+
+/// Reads the released arguments `A`, whose [`NodeArgs`] are at `node`, and the added flags.
+pub(super) fn read<A: FromArgMatches>(
+    matches: &ArgMatches,
+    node: impl FnOnce(&mut A) -> &mut NodeArgs,
+) -> Result<(A, NodeFlags), clap::Error> {
+    let mut matches = matches.clone();
+    // Removed first, because `A` expects values of the released type.
+    let forget = matches.try_remove_many::<AnyForget>("forget");
+    let forget = forget.map_err(|error| clap::Error::raw(ErrorKind::InvalidValue, error))?;
+    let (mut args, mut flags) = (A::from_arg_matches(&matches)?, NodeFlags::from_arg_matches(&matches)?);
+    let node = node(&mut args);
+    for flag in forget.into_iter().flatten() {
+        match flag {
+            AnyForget::Released(flag) => node.forget.push(flag),
+            AnyForget::Added(flag) => flags.forgotten.push(flag),
+        }
+    }
+    Ok((args, flags))
+}
+
+/// The value of `--replace-voters-after` or `--reclaim-after`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Delay(pub Span);
+
+impl FromStr for Delay {
+    type Err = QuantityError;
+
+    fn from_str(text: &str) -> Result<Self, QuantityError> {
+        text.parse::<Span>()?.bounded(DELAY_MIN, DELAY_MAX).map(Self)
+    }
+}
+
+impl fmt::Display for Delay {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}

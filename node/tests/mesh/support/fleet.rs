@@ -1,0 +1,115 @@
+//! A mesh whose machines are added, replaced and lost, with the commands that an operator uses.
+
+use super::{Mesh, Node, Said, secs, until};
+use orbweave_node::api::types::{NodeState, NodeView};
+use serde_json::Value;
+use std::ops::{Index, IndexMut};
+use std::time::{Duration, Instant};
+
+/// Generous, because tests share the machine.
+pub const CHANGE_TIMEOUT: Duration = secs(120);
+const KEYS: [&str; 4] = ["operator.key", "publisher.key", "admission.key", "root.key"];
+
+/// Every node has all keys, so that any of them can be removed. Index it by a node's name.
+pub struct Fleet {
+    pub mesh: Mesh,
+}
+
+impl Fleet {
+    /// A mesh of one node.
+    pub async fn found(name: &str, flags: &[&str]) -> Self {
+        Self { mesh: Mesh::start(&[(name, flags)]).await }
+    }
+
+    /// The nodes that run.
+    pub fn running(&self) -> impl Iterator<Item = &Node> {
+        self.mesh.nodes.iter().filter(|node| node.pid() != 0)
+    }
+
+    /// The running node that joined first.
+    pub fn any(&self) -> &Node {
+        self.running().next().unwrap()
+    }
+
+    /// Adds a machine, and waits until the others know it.
+    pub async fn join(&mut self, name: &str, flags: &[&str]) {
+        let issuer = self.any();
+        let ticket = issuer.run(&["ticket", "create"]).await.ok();
+        let mut node = Node::new(self.mesh.root.path(), name, flags);
+        node.clock.clone_from(&issuer.clock);
+        node.spawn(&["join", ticket.split_whitespace().last().unwrap(), "--name", name]);
+        node.ready().await;
+        for key in KEYS {
+            std::fs::copy(issuer.dir.path().join(key), node.dir.path().join(key)).unwrap();
+        }
+        self.mesh.nodes.push(node);
+        self.until_seen(name).await;
+    }
+
+    /// Waits until the first running node and this one see each other alive.
+    pub async fn until_seen(&self, name: &str) {
+        let other = self.running().find(|node| node.name != name).unwrap();
+        for (asked, seen) in [(other, name), (&self[name], other.name.as_str())] {
+            until(&format!("{} sees {seen}", asked.name), CHANGE_TIMEOUT, async || {
+                let nodes: Vec<NodeView> = asked.get("/v1/nodes/everywhere").await;
+                nodes.iter().any(|node| node.name == seen && node.state == NodeState::Alive).then_some(())
+            })
+            .await;
+        }
+    }
+
+    /// Runs `drain --wait` on another node, if one runs.
+    pub async fn drain(&self, name: &str, flags: &[&str]) -> Said {
+        let asked = self.running().find(|node| node.name != name).unwrap_or(&self[name]);
+        asked.run(&[&["drain", name, "--wait", "--timeout", "2m"], flags].concat()).await
+    }
+
+    /// Stops a node cleanly.
+    pub async fn down(&mut self, name: &str) {
+        self[name].run(&["down"]).await.ok();
+        self[name].kill();
+    }
+
+    /// Kills a node if it runs, and wipes its disk.
+    pub fn destroy(&mut self, name: &str) {
+        self[name].kill();
+        std::fs::remove_dir_all(self[name].dir.path()).unwrap();
+    }
+
+    /// The output of `voters -o json`.
+    pub async fn voters(&self, workload: &str) -> Value {
+        self.any().run(&["voters", workload, "-o", "json"]).await.json()
+    }
+
+    /// Waits for three ready voters, all running and not being changed. Returns their sorted names.
+    pub async fn three_copies(&self, workload: &str) -> Vec<String> {
+        let started = Instant::now();
+        loop {
+            let voters = self.voters(workload).await;
+            let all = voters["group"]["voters"].as_array().unwrap().iter();
+            let mut names: Vec<String> =
+                all.map(|voter| voter["name"].as_str().unwrap().to_owned()).collect();
+            names.sort();
+            let all_run = names.iter().all(|name| self.running().any(|node| node.name == *name));
+            if voters["group"]["copies"] == 3 && voters["before"].is_null() && all_run {
+                return names;
+            }
+            assert!(started.elapsed() < CHANGE_TIMEOUT, "{workload} lacks three copies: {voters}");
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    }
+}
+
+impl Index<&str> for Fleet {
+    type Output = Node;
+
+    fn index(&self, name: &str) -> &Node {
+        self.mesh.nodes.iter().find(|node| node.name == name).unwrap()
+    }
+}
+
+impl IndexMut<&str> for Fleet {
+    fn index_mut(&mut self, name: &str) -> &mut Node {
+        self.mesh.nodes.iter_mut().find(|node| node.name == name).unwrap()
+    }
+}
