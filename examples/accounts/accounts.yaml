@@ -11,10 +11,10 @@ spec:
   version: 0.1.0
   replicas: 3
   resources: { cpu: 100m, memory: 32Mi }
-  placement:
-    spread: [{ over: zone }]
   uses:
-    keyvalue: { accounts: mesh, transfers: mesh }
+    keyvalue:
+      accounts: { mesh: 64Mi, acrossZones: true }
+      transfers: { mesh: 64Mi, acrossZones: true }
   route:
     host: accounts.mesh
     idempotent: true
