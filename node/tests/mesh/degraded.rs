@@ -1,8 +1,9 @@
-//! Missing copies, lost quorums and full stores are visible.
+//! Missing copies, lost quorums, full stores and expiring credentials are visible.
 
-use crate::support::{Browser, Mesh, Node, manifest, secs, turn, until, web_method, web_put};
+use crate::support::{Browser, Mesh, Node, faketime, manifest, secs, turn, until, web_method, web_put};
 use orbweave_node::api::event::EventKind;
 use orbweave_node::api::finding::{Finding, Level};
+use orbweave_node::state_dir::KeyFile;
 use serde_json::Value;
 use std::time::Duration;
 
@@ -94,7 +95,7 @@ async fn a_missing_copy_and_a_lost_quorum_show_everywhere_until_the_voters_retur
 
     // Stopped in order, so that the missing copy is the only problem.
     mesh.nodes[lost[0]].run(&["down"]).await.ok();
-    mesh.nodes[lost[0]].ends(TIMEOUT).await;
+    mesh.nodes[lost[0]].kill();
     let node = &mesh.nodes[observer];
     health(node, "degraded").await;
     let (degraded, code) = finding(node, "store-degraded").await;
@@ -178,4 +179,64 @@ async fn a_single_copy_and_a_full_store_are_reported_and_the_advice_works() {
     assert_eq!(finding(node, "store-copies").await.0.level, Level::Ok);
     node.run(&["delete", "ledger", "--data"]).await.ok();
     assert_eq!(node.run(&["store", "ls", "-o", "json"]).await.ok().trim(), "[]");
+}
+
+async fn until_no_finding(node: &Node, code: &str) {
+    until(&format!("doctor on {} no longer reports {code}", node.name), TIMEOUT, async || {
+        let found: Vec<Finding> = node.get("/v1/doctor").await;
+        found.iter().all(|finding| finding.code != code).then_some(())
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lost_admission_key_and_an_overdue_certificate_are_reported_and_the_advice_works() {
+    let Some(faketime) = faketime() else { return };
+    let _turn = turn().await;
+    let mut mesh = Mesh::start(&[("a", &[]), ("b", &[])]).await;
+    let key = mesh.nodes[0].dir.key(KeyFile::Admission);
+    until_no_finding(&mesh.nodes[1], "admission-key").await;
+    mesh.nodes[0].kill();
+    let node = &mut mesh.nodes[1];
+    let (lost, _) = finding(node, "admission-key").await;
+    assert!(lost.fix.as_ref().unwrap().starts_with("start a, or copy admission.key"), "{lost:?}");
+
+    node.kill();
+    node.clock = Some((faketime, 50 * 24 * 3_600));
+    node.up().await;
+    assert!(finding(node, "certificate-renewal").await.0.what.contains("overdue for b"));
+
+    node.kill();
+    std::fs::copy(key, node.dir.key(KeyFile::Admission)).unwrap();
+    node.up().await;
+    until_no_finding(node, "certificate-renewal").await;
+    until_no_finding(node, "admission-key").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_expiring_delegation_and_a_workload_stopped_by_a_revocation_are_reported() {
+    let Some(faketime) = faketime() else { return };
+    let _turn = turn().await;
+    let mut mesh = Mesh::start(&[("a", &[])]).await;
+    let node = &mut mesh.nodes[0];
+    let (key_file, file) = (node.dir.path().join("second.key"), node.dir.path().join("hello.yaml"));
+    let (key_file, file) = (key_file.to_str().unwrap(), file.to_str().unwrap());
+    let granted = node.run(&["grant", "--key-file", key_file, "--role", "operate", "--for", "9d"]).await.ok();
+    let key = granted.split(' ').next().unwrap();
+    assert_eq!(node.run(&["doctor"]).await.code, Some(0));
+
+    node.kill();
+    node.clock = Some((faketime, 7 * 24 * 3_600));
+    node.up().await;
+    let fix = finding(node, "delegation").await.0.fix.unwrap();
+    let command: Vec<&str> = fix.split_once("orbweave ").unwrap().1.split(' ').collect();
+    node.run(&command).await.ok();
+    until_no_finding(node, "delegation").await;
+
+    std::fs::write(file, manifest("hello", "hello-http", "replicas: 1\n")).unwrap();
+    node.run(&["deploy", "-f", file, "--operator-key", key_file]).await.ok();
+    node.run(&["revoke", key]).await.ok();
+    assert!(finding(node, "stopped").await.0.what.ends_with("stopped hello"));
+    assert_shown(node, &["get"], "hello  stopped").await;
+    assert_shown(node, &["describe", "hello"], "was revoked").await;
 }

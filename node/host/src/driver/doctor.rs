@@ -1,10 +1,13 @@
 //! What a running node finds of itself: it gathers the facts that [`crate::doctor`] judges, and asks
 //! its peers whether they reach it and what time it is there.
 
+mod trust;
+
 use super::NodeHandle;
 use super::actor::wall_now;
+use super::gate::expiry::{self, Expiry};
 use super::network::{self, OTHER_MESH, diagnosis};
-use super::{relay, view};
+use super::{relay, secrets, view};
 use crate::api::backend::StopReasons;
 use crate::api::event::{Event, EventKind};
 use crate::api::finding::Finding;
@@ -69,6 +72,7 @@ struct Facts {
     is_scheduled: bool,
     groups: Vec<GroupView>,
     stopped: StopReasons,
+    expiry: Expiry,
 }
 
 impl Facts {
@@ -92,6 +96,7 @@ impl Facts {
             stationless: orbits.filter(|_| !has_site).map(|(name, _)| name.clone()).collect(),
             queues: node.message_queues(),
             is_scheduled,
+            expiry: expiry::facts(node, now),
             stopped: view::stop_reasons(node),
             groups: view::groups::monitored(node),
             down: down.map(|m| (m.node, m.info.socket_addresses())).collect(),
@@ -187,6 +192,10 @@ pub async fn findings(handle: &NodeHandle) -> Vec<Finding> {
         found.extend(links::unmet(&emulated.unmet(), &members, file));
         found.extend(handle.links_refusal().map(|why| links::unread(&why, file)));
     }
+    found.extend(trust::expiring(&facts.expiry));
+    if !facts.is_scheduled {
+        found.extend(trust::secrets(&secrets::last_copies(handle)));
+    }
     found.extend(mesh::stopped(&facts.stopped));
     found.extend(stores::findings(&facts.groups));
     found.extend(links::stationless(&facts.stationless));
@@ -209,14 +218,18 @@ pub async fn findings(handle: &NodeHandle) -> Vec<Finding> {
 /// The same, and what peers say that are asked now.
 pub async fn examined(handle: &NodeHandle) -> Vec<Finding> {
     let asked = network::working_peers(handle).into_iter().take(ASKED_MAX).map(|peer| ask(handle, peer));
-    let (words, pairs, ()) = tokio::join!(
+    let (words, pairs, (), copies) = tokio::join!(
         join_all(asked),
         diagnosis::unreachable_pairs(handle),
-        handle.network().await_first_lookups()
+        handle.network().await_first_lookups(),
+        secrets::copies(handle)
     );
     // After the queries, because a path may be found lost while they wait.
     let (mut found, view) = tokio::join!(findings(handle), network::paths(handle));
     found.extend(pairs);
+    if handle.ask(|node| node.is_scheduled(node.id())).await == Some(false) {
+        found.extend(trust::secrets(&copies));
+    }
     let (mut sights, mut clocks, mut silent) = (Vec::new(), Vec::new(), Vec::new());
     for word in words.into_iter().flatten() {
         let (name, ahead_ms, word) = match word {
