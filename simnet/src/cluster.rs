@@ -3,6 +3,7 @@
 use crate::Queue;
 use crate::adversary::Adversary;
 use crate::check::{self, Calm, Checker, Reader, Violation};
+use crate::data::Data;
 use crate::deciding::Deciding;
 use crate::dice::Dice;
 use crate::effects::Effects;
@@ -87,6 +88,8 @@ pub struct Cluster {
     pub(crate) effects: Effects,
     pub(crate) mail: Mail,
     pub(crate) stores: SharedStores,
+    /// Only in runs with a `[data]` table.
+    pub(crate) data: Option<Box<Data>>,
     /// What happens next, by island.
     pub(crate) queues: Vec<Queue<Due>>,
     pub(crate) events: u64,
@@ -171,6 +174,7 @@ impl Cluster {
             effects: Effects::default(),
             mail: Mail::default(),
             stores: SharedStores::default(),
+            data: None,
             queues,
             events: 0,
             deciding: Deciding::default(),

@@ -72,6 +72,7 @@ impl Cluster {
         let node = Node::new(config, host.disk.restored(), host.now(time));
         host.node = Some(node.expect("a host whose papers are in order"));
         self.open_endpoint(i);
+        self.start_data_client(i);
         self.observe(i, &Observed::Started);
         self.drain(i);
     }

@@ -6,9 +6,9 @@
 use crate::shelf::Shelf;
 use orbweave_core::Restored;
 use orbweave_core::io::{BatchId, Write};
-use orbweave_model::{PublicKey, wire};
+use orbweave_model::{PublicKey, WorkloadName, wire};
 use orbweave_state::record::{RecordId, RecordKind};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
@@ -51,6 +51,8 @@ pub struct Disk {
     own: Option<Vec<u8>>,
     releases: BTreeMap<Vec<u8>, Vec<u8>>,
     others: BTreeMap<Vec<u8>, Vec<u8>>,
+    /// The uploads whose bytes are here.
+    pub(crate) objects: BTreeSet<(WorkloadName, u64)>,
     pending: VecDeque<(BatchId, Vec<Entry>)>,
     /// How many of these, the oldest, are in the transaction that is under way.
     in_transaction: usize,
@@ -219,6 +221,10 @@ impl Disk {
     /// Whether something is durable here beside records.
     pub fn has_entry(&self, key: &[u8]) -> bool {
         self.others.contains_key(key)
+    }
+
+    pub(crate) fn has_object(&self, workload: &WorkloadName, upload: u64) -> bool {
+        self.objects.contains(&(workload.clone(), upload))
     }
 
     /// Whether a backup was restored since the host was off last.

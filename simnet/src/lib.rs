@@ -28,6 +28,7 @@ mod clock;
 mod clones;
 mod cluster;
 mod control;
+mod data;
 mod deciding;
 mod disk;
 mod door;

@@ -10,9 +10,9 @@
 use crate::check::{self, Checker, Observed, Violation};
 use crate::cluster::Cluster;
 use crate::run::{Run, RunOptions};
-use crate::schedule::Schedule;
+use crate::schedule::{Scenario, Schedule};
 use orbweave_core::messages::MessageOutput;
-use orbweave_model::plant::{self, Plant};
+use orbweave_model::plant::{self, HandoverDefect, Plant};
 use serde::Serialize;
 
 /// Searches a defect.
@@ -87,6 +87,69 @@ pub const fn sign_of(plant: Plant) -> Sign {
     Sign { checker, words }
 }
 
+/// Any defect that can be injected.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Defect {
+    /// One that the general swarm or a scenario shows.
+    General(Plant),
+    /// One that the swarm of stored data shows.
+    Handover(HandoverDefect),
+}
+
+impl Defect {
+    /// All of them.
+    pub fn all() -> impl Iterator<Item = Self> {
+        Plant::ALL
+            .into_iter()
+            .map(Self::General)
+            .chain(HandoverDefect::ALL.iter().copied().map(Self::Handover))
+    }
+
+    /// Its name, in reports.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::General(plant) => plant.name(),
+            Self::Handover(defect) => defect.name(),
+        }
+    }
+
+    const fn sign(self) -> Sign {
+        match self {
+            Self::General(plant) => sign_of(plant),
+            Self::Handover(HandoverDefect::SkipsObjects) => {
+                Sign { checker: "handover", words: "lacks the bytes" }
+            }
+            Self::Handover(_) => Sign { checker: "handover", words: "lacks the key" },
+        }
+    }
+
+    /// Like [`search`].
+    pub fn search(self, start: u32, seeds_max: u32, options: &RunOptions) -> Option<(u32, String)> {
+        let defect = match self {
+            Self::General(plant) => return search(plant, start, seeds_max, options),
+            Self::Handover(defect) => defect,
+        };
+        let run = |seed| Run::of_scenario(Scenario::draw_data(seed, &options.faults), seed);
+        HandoverDefect::inject(Some(defect));
+        let found = first(start, seeds_max, |seed| shows(run(seed), self.sign()));
+        HandoverDefect::inject(None);
+        found
+    }
+
+    /// Like [`PlantReport::of`].
+    pub fn report(self, mut searches: Vec<Option<u32>>) -> PlantReport {
+        // One that found nothing is longer than any other.
+        searches.sort_by_key(|seeds| seeds.unwrap_or(u32::MAX));
+        PlantReport {
+            name: self.name(),
+            caught: !searches.is_empty() && searches.iter().all(Option::is_some),
+            checker: self.sign().checker,
+            median_seeds: searches.get(searches.len() / 2).copied().flatten().unwrap_or(SEEDS_MAX),
+        }
+    }
+}
+
 /// How a defect was noticed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct PlantReport {
@@ -102,15 +165,8 @@ pub struct PlantReport {
 
 impl PlantReport {
     /// What came of the searches for a defect: after how many seeds each found it.
-    pub fn of(plant: Plant, mut searches: Vec<Option<u32>>) -> Self {
-        // One that found nothing is longer than any other.
-        searches.sort_by_key(|seeds| seeds.unwrap_or(u32::MAX));
-        Self {
-            name: plant.name(),
-            caught: !searches.is_empty() && searches.iter().all(Option::is_some),
-            checker: sign_of(plant).checker,
-            median_seeds: searches.get(searches.len() / 2).copied().flatten().unwrap_or(SEEDS_MAX),
-        }
+    pub fn of(plant: Plant, searches: Vec<Option<u32>>) -> Self {
+        Defect::General(plant).report(searches)
     }
 }
 
@@ -133,13 +189,17 @@ fn first(start: u32, seeds_max: u32, shows: impl Fn(u64) -> Option<String>) -> O
 
 /// What the run of a seed shows of a defect.
 fn seen(plant: Plant, seed: u64, options: &RunOptions) -> Option<String> {
-    let sign = sign_of(plant);
-    let checker = check::with_an_end().into_iter().find(|checker| checker.name() == sign.checker);
-    let watch = |checker| Box::new(Only { checker, words: sign.words }) as Box<dyn Checker>;
     let run = match scenario_of(plant) {
         Some(text) => Run::of(Schedule::parse(text).ok()?, seed),
         None => Run::new(seed, options),
     };
+    shows(run, sign_of(plant))
+}
+
+/// The violation with this sign, if a run has one.
+fn shows(run: Run, sign: Sign) -> Option<String> {
+    let checker = check::with_an_end().into_iter().find(|checker| checker.name() == sign.checker);
+    let watch = |checker| Box::new(Only { checker, words: sign.words }) as Box<dyn Checker>;
     let run = run.watched_by(checker.into_iter().map(watch).collect());
     // Of what a scenario expects something else may fail first.
     let report = if sign.checker == EXPECTATION { run } else { run.until_broken() }.execute();
@@ -218,8 +278,8 @@ mod tests {
     #[test]
     fn each_defect_has_a_checker_that_watches_for_it() {
         let known: Vec<&str> = check::with_an_end().iter().map(|checker| checker.name()).collect();
-        for plant in Plant::ALL {
-            let Sign { checker, .. } = sign_of(plant);
+        for plant in Defect::all() {
+            let Sign { checker, .. } = plant.sign();
             let is_known = [TRACE, EXPECTATION].contains(&checker) || known.contains(&checker);
             assert!(is_known, "{}: {checker}", plant.name());
         }

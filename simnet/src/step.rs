@@ -2,11 +2,13 @@
 
 use crate::check::Observed;
 use crate::cluster::Cluster;
+use crate::data::Step;
 use crate::disk::RETRY;
 use crate::link::Parcel;
 use crate::mail::Handling;
 use crate::network::Packet;
 use crate::transfer::Ticket;
+use orbweave_core::durability::StoreEvent;
 use orbweave_core::io::{LotOutput, SyncId};
 use orbweave_core::{ExecutorEvent, Input};
 use orbweave_model::{Hash, InstanceId, Mono, WorkloadName};
@@ -43,6 +45,8 @@ pub(crate) enum Job {
     Counts(InstanceId),
     /// An instance uses the store that it shares with others.
     UsesStore(InstanceId),
+    /// A step of its client of stored data.
+    Data(Box<Step>),
     /// An instance is done with a message.
     Handled(Box<Handling>),
     /// A lot of a job ended.
@@ -180,6 +184,7 @@ impl Cluster {
             }
             Job::Counts(instance) => self.count(i, instance),
             Job::UsesStore(instance) => self.use_store(i, instance),
+            Job::Data(step) => self.take_data_step(i, *step),
             Job::Handled(handling) => self.handled(i, *handling),
             Job::Ran((job, lot), outcome) => {
                 if self.hosts[i].lots.remove(&(job.clone(), lot)).is_none() {
@@ -248,9 +253,12 @@ impl Cluster {
             self.observe_message(i, &output);
             self.handle_message_output(i, output);
         }
-        while let Some(output) = self.hosts[i].node.as_mut().and_then(|node| node.poll_store_output()) {
-            self.trace.add_store(self.time, i as u32, &output);
-            self.handle_store_output(output);
+        while let Some(event) = self.hosts[i].node.as_mut().and_then(|node| node.poll_store_event()) {
+            self.trace.add_store(self.time, i as u32, &event);
+            match event {
+                StoreEvent::Completed { id, result } => self.on_store_answer(i, id, result),
+                StoreEvent::FetchObject(fetch) => self.fetch_object(i, &fetch),
+            }
         }
         self.observe(i, &Observed::Settled);
         self.end_twin(i);

@@ -6,7 +6,7 @@ use crate::history::{Call, Op, check};
 use crate::host::Instance;
 use crate::step::Job;
 use orbweave_core::Input;
-use orbweave_core::StoreOutput;
+use orbweave_core::durability::StoreError;
 use orbweave_core::io::CommandId;
 use orbweave_core::register::{StoreOperation, StoreOutcome, StoreRequest};
 use orbweave_model::uses::StoreUse;
@@ -37,7 +37,7 @@ pub(crate) struct SharedStores {
     /// The last value that anybody saw of each key.
     seen: BTreeMap<(WorkloadName, u64), Option<u64>>,
     /// Instances whose last operation failed, and why.
-    refused: BTreeMap<(usize, InstanceId), String>,
+    refused: BTreeMap<(usize, InstanceId), StoreError>,
     answered: u64,
 }
 
@@ -67,14 +67,13 @@ impl Cluster {
         uses.is_some_and(|uses| uses.stores.values().any(StoreUse::is_of_mesh))
     }
 
-    /// What of all that runs cannot reach the store that it shares, though most of the nodes that keep it vote. It
-    /// is to be in their zone.
+    /// Whether every running replica reaches its store, if a majority of the store's voters vote.
     pub(crate) fn reaches_stores(&self) -> Result<(), String> {
         for (i, host) in self.up() {
             let running = host.instances.iter().filter(|(_, instance)| instance.running);
             for (id, Instance { workload, slot, .. }) in running {
                 if let Some(why) = self.stores.refused.get(&(i, *id))
-                    && self.is_kept_in(workload, i)
+                    && self.has_quorum(workload, i)
                 {
                     return Err(format!("{workload}/{slot} on {} cannot reach its store: {why}", host.name));
                 }
@@ -83,17 +82,14 @@ impl Cluster {
         Ok(())
     }
 
-    /// Whether most of the nodes that keep a workload's shared stores vote, and are in a host's zone.
-    fn is_kept_in(&self, workload: &WorkloadName, host: usize) -> bool {
+    /// Whether a majority of the voters that a host knows for a workload's stores vote.
+    fn has_quorum(&self, workload: &WorkloadName, host: usize) -> bool {
         let Some(voters) = self.hosts[host].up().and_then(|node| node.store_voters(workload)) else {
             return false;
         };
         let votes = |voter: &&NodeId| {
             let voter = self.peer_of(host, voter).map(|voter| &self.hosts[voter]);
-            voter.is_some_and(|voter| {
-                voter.options.zone == self.hosts[host].options.zone
-                    && voter.up().is_some_and(|node| node.votes_on_stores(workload))
-            })
+            voter.and_then(|voter| voter.up()).is_some_and(|node| node.votes_on_stores(workload))
         };
         voters.lenders().iter().filter(votes).count() > voters.lenders().len() / 2
     }
@@ -140,16 +136,22 @@ impl Cluster {
         self.feed(i, Input::Store { id: CommandId(fresh), request: Box::new(request) });
     }
 
-    pub(crate) fn handle_store_output(&mut self, output: StoreOutput) {
-        let StoreOutput::Answered { id, result } = output else { return };
-        let Some((instance, key, index)) = self.stores.open.remove(&id.0) else { return };
+    pub(crate) fn on_store_answer(
+        &mut self,
+        i: usize,
+        id: CommandId,
+        result: Result<StoreOutcome, StoreError>,
+    ) {
+        let Some((instance, key, index)) = self.stores.open.remove(&id.0) else {
+            return self.on_data_answer(i, id, result);
+        };
         let Some(call) = self.stores.calls.get_mut(&key).and_then(|calls| calls.get_mut(index)) else {
             return;
         };
         let outcome = match result {
             Ok(outcome) => outcome,
             Err(why) => {
-                if !why.contains("may have been written") {
+                if !matches!(why, StoreError::Indeterminate(_)) {
                     // It had no effect: as if nobody had asked.
                     call.op = Op::Read(None);
                 }

@@ -1,9 +1,10 @@
 //! One hash of everything that nodes put out: fields of fixed size, and the bytes that
 //! travel, so that it is the same on any machine.
 
+use orbweave_core::durability::StoreEvent;
 use orbweave_core::io::Write;
 use orbweave_core::messages::MessageOutput;
-use orbweave_core::{Event, Output, StoreOutput};
+use orbweave_core::{Event, Output};
 use orbweave_model::{Hash, Mono};
 
 /// Hashed at once: BLAKE3 works on many kilobytes in parallel, on one at a time it does not.
@@ -138,7 +139,7 @@ impl Trace {
     }
 
     /// Adds what a host wants done about shared stores.
-    pub fn add_store(&mut self, time: Mono, host: u32, output: &StoreOutput) {
+    pub fn add_store(&mut self, time: Mono, host: u32, output: &StoreEvent) {
         self.outputs += 1;
         self.word(time.0);
         self.word(u64::from(host));

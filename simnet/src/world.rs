@@ -2,12 +2,15 @@
 
 use orbweave_core::WorkloadSpec;
 use orbweave_core::cordon::Cordon;
+use orbweave_core::durability::VoterOrder;
 use orbweave_core::job::source::Source;
 use orbweave_core::job::ticket::JobSpec;
 use orbweave_core::quota::Quota;
 use orbweave_core::workload::WorkloadOptions;
 pub use orbweave_links::BEGIN;
-use orbweave_model::{Hash, Hlc, MeshId, Namespace, NodeId, PublicKey, Resources, Selector, Wall};
+use orbweave_model::{
+    Hash, Hlc, MeshId, Namespace, NodeId, PublicKey, Resources, Selector, Wall, WorkloadName,
+};
 use orbweave_state::record::{Record, RecordKind};
 use orbweave_trust::{
     Authority, Certificate, Genesis, Grant, ReleaseStatement, Roles, SecretKey, Strict, TrustStatement,
@@ -198,6 +201,19 @@ impl World {
     pub fn cordon(&self, node: NodeId, cordon: &Cordon, at: Wall) -> Vec<u8> {
         let (hlc, key) = (Hlc { wall: at, count: 0 }, node.to_string());
         Record::sign(&self.operator, self.mesh, RecordKind::CORDON, &key, hlc, cordon.encode())
+    }
+
+    /// An operator's request for particular voters.
+    pub(crate) fn voter_order(&self, workload: &WorkloadName, order: &VoterOrder, at: Wall) -> Vec<u8> {
+        let hlc = Hlc { wall: at, count: 0 };
+        Record::sign(
+            &self.operator,
+            self.mesh,
+            RecordKind::VOTER_ORDER,
+            workload.as_str(),
+            hlc,
+            order.encode(),
+        )
     }
 
     /// A record with which a root carries the roots' revocation of a key.

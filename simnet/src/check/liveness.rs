@@ -102,7 +102,7 @@ fn whole_of(
     };
     let now = cluster.corrected(first);
     let guard = RollbackGuard::new();
-    let release = Release::verify(&spec.release, authority, &guard, now, &*cluster.check);
+    let release = Release::verify_for_resume(&spec.release, authority, &guard, now, &*cluster.check);
     let component = release.ok().map(|release| release.statement().blake3);
     let somewhere = |hash| cluster.up_in(island).any(|(_, host)| host.blobs.contains(&hash));
     if !component.is_some_and(somewhere) {

@@ -14,6 +14,7 @@
 //! | [`Allotments`] | leaders: nobody takes for its zone what another zone holds |
 //! | [`OneAtATime`] | executors: no slot of exclusive work runs on two hosts at once |
 //! | [`Keepers`] | voters' disks: the data of exclusive work never gets older |
+//! | `Handover` | voters' disks: a new voter has every acknowledged key and object |
 //! | [`Jobs`] | stewards: what was said of a lot once holds, and what was accepted ends |
 //! | [`Messages`] | instances and disks: what is published and acknowledged arrives, where it may |
 //! | [`Rollouts`] | starts: what is new goes to a few slots at a time, and to none once it failed |
@@ -30,6 +31,7 @@
 mod allotments;
 mod calm;
 mod churn;
+mod copies;
 mod dark;
 mod deaths;
 mod exclusive;
@@ -59,6 +61,7 @@ mod yielding;
 pub use allotments::Allotments;
 pub use calm::Calm;
 pub use churn::Churn;
+pub(crate) use copies::{Handover, has_all_copies};
 pub use dark::Dark;
 pub use deaths::Deaths;
 pub use exclusive::OneAtATime;
@@ -199,6 +202,7 @@ pub fn always() -> Vec<Box<dyn Checker>> {
         Box::<Jobs>::default(),
         Box::<Messages>::default(),
         Box::<Stores>::default(),
+        Box::<Handover>::default(),
         Box::<Rollouts>::default(),
         Box::<WorkKept>::default(),
         Box::<Deaths>::default(),

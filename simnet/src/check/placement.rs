@@ -4,8 +4,7 @@
 //! - its claim on the slot is durable;
 //! - an operator asks for that slot, and for that very release;
 //! - the labels of the host satisfy what is required;
-//! - the publisher is entrusted and not revoked; a release that has expired runs only
-//!   where the host held a part of the workload before it did;
+//! - the publisher is entrusted and not revoked;
 //! - all that runs fits into what the host has. An instance that takes the place of
 //!   another of its slot is not counted twice; and one of which a new revision needs more
 //!   counts as what it was when its host took it on;
@@ -21,7 +20,7 @@ use orbweave_core::claim::Claim;
 use orbweave_core::cordon::Service;
 use orbweave_core::io::{Start, Write};
 use orbweave_core::{Output, WorkloadSpec};
-use orbweave_model::{InstanceId, NodeId, Resources, Wall, WorkloadName};
+use orbweave_model::{InstanceId, NodeId, Resources, WorkloadName};
 use orbweave_scheduler::policy::OVER_NODES;
 use orbweave_scheduler::rivals::Phase;
 use orbweave_state::record::RecordKind;
@@ -41,8 +40,6 @@ pub struct Placement {
     /// What each slot took when its host took it on. One that grows is not taken from its host
     /// for it, and starts there again. By the id of the host: a clone has what its original took on.
     admitted: BTreeMap<(NodeId, String, u32), Resources>,
-    /// Since when, by its own clock, a host has held a part of a workload.
-    held_since: BTreeMap<(NodeId, String), Wall>,
 }
 
 impl Checker for Placement {
@@ -108,11 +105,6 @@ impl Placement {
                         self.admitted.insert(slot, need);
                     }
                 }
-                if claim.is_empty() {
-                    self.held_since.remove(&key);
-                } else {
-                    self.held_since.entry(key).or_insert_with(|| cluster.corrected(host));
-                }
             }
         }
     }
@@ -155,11 +147,6 @@ impl Placement {
         let (now, bytes) = (cluster.corrected(host), start.release.bytes());
         Release::verify_for_resume(bytes, &authority, &RollbackGuard::new(), now, &*cluster.check)
             .map_err(|why| why.to_string())?;
-        let expires = start.release.statement().expires;
-        let held = self.held_since.get(&(cluster.hosts[host].id, name.to_owned()));
-        if now > expires && held.is_none_or(|since| *since > expires) {
-            return Err("its release had expired when this host took it on".into());
-        }
         Ok(spec)
     }
 

@@ -66,7 +66,7 @@ impl Stage {
         }
     }
 
-    fn host(&self, name: &str) -> Option<usize> {
+    pub(super) fn host(&self, name: &str) -> Option<usize> {
         self.cluster.host_named(name)
     }
 
@@ -306,7 +306,7 @@ impl Stage {
     }
 
     /// The host of this name, or the next one of its island that is up.
-    fn entry(&self, node: &str) -> Option<usize> {
+    pub(super) fn entry(&self, node: &str) -> Option<usize> {
         let first = self.host(node)?;
         let island = &self.cluster.islands[self.cluster.island_of[first]];
         let from = island.partition_point(|i| *i < first);
@@ -428,7 +428,7 @@ impl Stage {
         true
     }
 
-    fn cordon(&mut self, node: &str, service: ServiceLine, at: &str) -> bool {
+    pub(super) fn cordon(&mut self, node: &str, service: ServiceLine, at: &str) -> bool {
         let (Some(which), Some(i)) = (self.host(node), self.entry(at)) else { return false };
         let generation = self.ledger.cordons.entry(which).or_default();
         *generation += 1;
@@ -449,7 +449,7 @@ impl Stage {
         true
     }
 
-    fn revoke_node(&mut self, node: &str, at: &str) -> bool {
+    pub(super) fn revoke_node(&mut self, node: &str, at: &str) -> bool {
         let Some(victim) = self.host(node) else { return false };
         if self.entry(at).is_none_or(|entry| entry == victim) {
             return false;

@@ -44,6 +44,7 @@ impl Stage {
             }
         }
         self.say_again();
+        self.heal_data();
     }
 
     /// People look what came of their words, and say again what no node took or what was
@@ -132,7 +133,9 @@ impl Stage {
     pub fn all_is_well(&self) -> Result<(), String> {
         (0..self.cluster.islands()).try_for_each(|island| self.wants_are_clear(island))?;
         check::known(&self.cluster, &self.ledger.words)?;
+        self.has_no_pending_action()?;
         check::whole(&self.cluster)?;
+        check::has_all_copies(&self.cluster)?;
         check::messages_arrived(&self.cluster)
     }
 }

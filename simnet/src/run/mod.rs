@@ -17,6 +17,7 @@ mod expect;
 mod filling;
 mod heal;
 mod measure;
+mod operator;
 mod publish;
 mod report;
 mod reunion;
@@ -33,7 +34,9 @@ pub use stopwatch::Measurement;
 use crate::check::{Checker, Surplus, Violation};
 use crate::cluster::Cluster;
 use crate::deciding::Deciding;
-use crate::schedule::{Expect, Expectation, FaultOptions, PathAction, PathsPlan, Scenario, Schedule};
+use crate::schedule::{
+    DataAction, DataPlan, Expect, Expectation, FaultOptions, PathAction, PathsPlan, Scenario, Schedule,
+};
 use apply::Ledger;
 use measure::{Measured, Watch};
 use orbweave_model::Mono;
@@ -81,6 +84,7 @@ pub struct Run {
     seed: u64,
     schedule: Schedule,
     paths: Option<PathsPlan>,
+    data: Option<DataPlan>,
     checkers: Option<Vec<Box<dyn Checker>>>,
     also: Vec<Box<dyn Checker>>,
     tell_all: bool,
@@ -100,6 +104,7 @@ impl Run {
             seed,
             schedule: schedule.with_random_faults(seed),
             paths: None,
+            data: None,
             checkers: None,
             also: Vec::new(),
             tell_all: false,
@@ -108,13 +113,14 @@ impl Run {
         }
     }
 
-    /// The run of a whole scenario file, with paths if it has any.
+    /// The run of a whole scenario file.
     #[doc(hidden)]
     pub fn of_scenario(scenario: Scenario, seed: u64) -> Self {
-        let Scenario { mut schedule, paths } = scenario;
-        let end_ms = paths.as_ref().map_or(0, PathsPlan::end_ms);
+        let Scenario { mut schedule, paths, data } = scenario;
+        let end_ms =
+            paths.as_ref().map_or(0, PathsPlan::end_ms).max(data.as_ref().map_or(0, DataPlan::end_ms));
         schedule.faults_s = schedule.faults_s.max(end_ms.div_ceil(1_000));
-        Self { paths, ..Self::of(schedule, seed) }
+        Self { paths, data, ..Self::of(schedule, seed) }
     }
 
     /// Measures by this clock how long the run takes.
@@ -151,6 +157,7 @@ impl Run {
             cluster.use_paths(plan);
             cluster.watched_also_by(Box::<Surplus>::default());
         }
+        self.data.iter().for_each(|plan| cluster.use_data(plan));
         boot::start_all(&mut cluster, &self.schedule);
         cluster
     }
@@ -172,12 +179,13 @@ impl Run {
     }
 
     fn run(self) -> Report {
-        let Self { seed, schedule, paths, checkers, also, tell_all, until_broken, clock } = self;
+        let Self { seed, schedule, paths, data, checkers, also, tell_all, until_broken, clock } = self;
         let mut cluster = boot::cluster(&schedule, seed);
         if let Some(plan) = &paths {
             cluster.use_paths(plan);
             cluster.watched_also_by(Box::<Surplus>::default());
         }
+        data.iter().for_each(|plan| cluster.use_data(plan));
         let fills = |e: &Expectation| matches!(e.that, Expect::FilledWithin { .. });
         if let Some(clock) = clock.clone().filter(|_| schedule.expectations.iter().any(fills)) {
             cluster.deciding = Deciding::timed_by(clock);
@@ -190,9 +198,16 @@ impl Run {
         let measured = Rc::new(RefCell::new(Measured::of(&schedule, tell_all)));
         cluster.watched_also_by(Box::new(Watch(measured.clone())));
         cluster.until_broken = until_broken;
-        let mut stage = Stage { cluster, ledger: Ledger::default(), measured, stopwatch, broken: Vec::new() };
+        let mut stage = Stage {
+            cluster,
+            ledger: Ledger::default(),
+            measured,
+            stopwatch,
+            broken: Vec::new(),
+            pending: Vec::new(),
+        };
         boot::start_all(&mut stage.cluster, &schedule);
-        stage.first_phase(&schedule, paths.as_ref(), seed);
+        stage.first_phase(&schedule, (paths.as_ref(), data.as_ref()), seed);
         if !schedule.healed {
             stage.expect_at_end(&schedule, None);
         }
@@ -225,6 +240,8 @@ struct Stage {
     stopwatch: Stopwatch,
     /// What was expected and did not hold.
     broken: Vec<Violation>,
+    /// Actions of the `[data]` table that wait for their condition.
+    pending: Vec<DataAction>,
 }
 
 impl Stage {
@@ -239,6 +256,10 @@ impl Stage {
 
     fn run_to(&mut self, at_ms: u64) {
         let end = Mono(0) + Duration::from_millis(at_ms);
+        while !self.pending.is_empty() && Mono(0) + self.cluster.time() < end {
+            self.cluster.run_until((Mono(0) + self.cluster.time() + operator::POLL).min(end));
+            self.poll_data_actions();
+        }
         while self.measured.borrow().measuring.is_some() && Mono(0) + self.cluster.time() < end {
             let next = Mono(0) + self.cluster.time() + reunion::LOOK;
             self.cluster.run_until(next.min(end));
@@ -248,7 +269,12 @@ impl Stage {
     }
 
     /// Lets things go wrong.
-    fn first_phase(&mut self, schedule: &Schedule, paths: Option<&PathsPlan>, seed: u64) {
+    fn first_phase(
+        &mut self,
+        schedule: &Schedule,
+        (paths, data): (Option<&PathsPlan>, Option<&DataPlan>),
+        seed: u64,
+    ) {
         let mut agenda: Vec<(u64, Agenda<'_>)> = Vec::new();
         // What is expected at the moment of an event is expected before it.
         let timed = schedule.expectations.iter().filter_map(|e| Some((e.at_ms?, Agenda::Expect(&e.that))));
@@ -256,6 +282,8 @@ impl Stage {
         agenda.extend(schedule.events.iter().map(|event| (event.at_ms, Agenda::Event(event))));
         let of_paths = paths.into_iter().flat_map(|plan| &plan.events);
         agenda.extend(of_paths.map(|event| (event.at_ms, Agenda::Path(&event.action))));
+        let of_data = data.into_iter().flat_map(|plan| &plan.events);
+        agenda.extend(of_data.map(|event| (event.at_ms, Agenda::Data(&event.action))));
         if let Some(kills) = &schedule.kills {
             agenda.extend(
                 (0..kills.count).map(|k| {
@@ -281,6 +309,7 @@ impl Stage {
             self.run_to(at);
             match item {
                 Agenda::Event(event) => self.apply(event),
+                Agenda::Data(action) => self.begin_data_action(action),
                 Agenda::Measure => self.stopwatch.mark(&self.cluster, &self.measured.borrow().in_contact),
                 Agenda::Expect(that) => self.expect_now(that),
                 Agenda::Kill(back_after) => {
@@ -317,6 +346,7 @@ impl Stage {
             if self.is_over() {
                 return Err("it was broken before".into());
             }
+            self.poll_data_actions();
             match self.all_is_well() {
                 Ok(()) => {
                     let since = *well_since.get_or_insert(now);
@@ -351,6 +381,7 @@ enum Agenda<'a> {
     Expect(&'a crate::schedule::Expect),
     Kill(u64),
     Path(&'a PathAction),
+    Data(&'a DataAction),
     /// A window of measurement begins or ends.
     Measure,
 }

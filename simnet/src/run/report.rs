@@ -164,6 +164,8 @@ impl Stage {
         let mut coverage = measured.coverage();
         let of_paths = cluster.paths.iter().flat_map(|network| &network.coverage);
         coverage.0.extend(of_paths.map(|(name, count)| (format!("paths:{name}"), *count)));
+        let of_data = cluster.data.iter().flat_map(|data| &data.counts);
+        coverage.0.extend(of_data.map(|(name, count)| (format!("data:{name}"), *count)));
         Report {
             scenario: schedule.name,
             seed,

@@ -2,6 +2,7 @@
 //! and what people do meanwhile.
 
 mod clones;
+mod data;
 mod jobs;
 mod messages;
 mod paths;
@@ -32,6 +33,7 @@ mod luck {
     pub const MESSAGES: u64 = 15;
     pub const STORES: u64 = 16;
     pub const PATHS: u64 = 17;
+    pub const DATA: u64 = 18;
 }
 
 impl Schedule {

@@ -15,6 +15,7 @@
 
 mod action;
 mod bounds;
+mod data;
 mod draw;
 mod file;
 mod kind;
@@ -24,17 +25,22 @@ mod orbit;
 mod parts;
 mod paths;
 mod repeat;
+mod scenario;
 
 pub use crate::link::WeatherLine;
 pub use action::{Action, Deploy, PublishLine, RolloutLine, ServiceLine, StoresLine, Timed, TopicsLine};
+#[doc(hidden)]
+pub use data::{DataAction, DataEvent, DataKind, DataPlan};
 pub use file::ScenarioError;
 pub use kind::Kind;
 pub use options::FaultOptions;
 pub use orbit::{Place, Shell, Sky};
 pub use parts::{Expect, Expectation, Hosts, Kills, Medium, Net, Sight, Window};
 #[doc(hidden)]
-pub use paths::{PathAction, PathEvent, PathsPlan, Scenario};
+pub use paths::{PathAction, PathEvent, PathsPlan};
 pub use repeat::Repeat;
+#[doc(hidden)]
+pub use scenario::Scenario;
 
 use serde::{Deserialize, Serialize};
 

@@ -1,22 +1,11 @@
 //! The `[paths]` table of a scenario: a network on which not every host reaches every other.
-//!
-//! [`Schedule`] is a released type that cannot gain a field, so [`Scenario`] holds both.
 
-use super::{Action, ScenarioError, Schedule, TIME_MAX_S};
+use super::{Action, Schedule, TIME_MAX_S};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
 /// Hosts of a scenario with paths. The link graph is checked in cubic time.
 const HOSTS_MAX: usize = 200;
-
-/// A whole scenario file.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Scenario {
-    /// Everything but `[paths]`.
-    pub schedule: Schedule,
-    /// Without it, hosts are linked directly and run no path selection.
-    pub paths: Option<PathsPlan>,
-}
 
 /// NAT, firewalls and relays. They stay after healing, unless they keep hosts from linking.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -67,38 +56,6 @@ pub enum PathAction {
         /// It restarts after this many milliseconds.
         back_after_ms: u64,
     },
-}
-
-/// The part of a file that belongs to `[paths]`.
-#[derive(Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct PathsTable {
-    paths: Option<PathsPlan>,
-}
-
-impl Scenario {
-    /// Reads a scenario file. An error names the line and the field.
-    pub fn parse(text: &str) -> Result<Self, ScenarioError> {
-        let (paths_text, rest) = split_paths(text);
-        let schedule = Schedule::parse(&rest)?;
-        let PathsTable { paths } =
-            toml::from_str(&paths_text).map_err(|e| ScenarioError::Toml(e.to_string()))?;
-        if let Some(Err(why)) = paths.as_ref().map(|paths| paths.check(&schedule)) {
-            let line = paths_text.lines().position(|line| !line.is_empty()).unwrap_or(0) + 1;
-            return Err(ScenarioError::Field { line, field: "paths".into(), why });
-        }
-        Ok(Self { schedule, paths })
-    }
-
-    /// The scenario file.
-    pub fn to_toml(&self) -> String {
-        let schedule = self.schedule.to_toml();
-        if self.paths.is_none() {
-            return schedule;
-        }
-        let paths = toml::to_string(&PathsTable { paths: self.paths.clone() });
-        format!("{schedule}\n{}", paths.unwrap_or_else(|error| format!("# {error}\n")))
-    }
 }
 
 impl PathsPlan {
@@ -162,21 +119,4 @@ impl PathsPlan {
             None => Ok(()),
         }
     }
-}
-
-/// Splits a file into the `[paths]` tables and the rest. Blank lines stand in for the other part, so that
-/// errors name the right line.
-fn split_paths(text: &str) -> (String, String) {
-    let (mut paths, mut rest, mut is_paths) = (String::new(), String::new(), false);
-    for line in text.lines() {
-        let header = line.trim_start().strip_prefix('[').map(|name| name.trim_start_matches(['[', ' ']));
-        // Lines of a nested array start with a bracket too, but never continue with a letter.
-        if let Some(name) = header.filter(|name| name.starts_with(|c: char| c.is_ascii_alphabetic())) {
-            is_paths = name.split(['.', ']', ' ']).next() == Some("paths");
-        }
-        if is_paths { &mut paths } else { &mut rest }.push_str(line);
-        paths.push('\n');
-        rest.push('\n');
-    }
-    (paths, rest)
 }

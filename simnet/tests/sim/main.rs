@@ -8,6 +8,7 @@ mod convergence;
 mod coordinates;
 mod cost;
 mod crash;
+mod data;
 mod each_node;
 mod exclusive;
 mod hostile;

@@ -143,21 +143,32 @@ struct Drawn {
     /// Draw NAT, broken pairs, relay crashes and address changes, and run path selection on every host
     #[arg(long)]
     paths: bool,
+    /// Draw joins, drains, permanent losses and revocations under key and object operations, on 3 to 6 nodes
+    #[arg(long, conflicts_with_all = ["paths", "nodes"])]
+    stores: bool,
+}
+
+/// The kind of scenario that seeds draw.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Mode {
+    General,
+    Paths,
+    Stores,
 }
 
 /// The source of a seed's scenario.
 struct Source {
     options: RunOptions,
-    paths: bool,
+    mode: Mode,
 }
 
 impl Source {
     fn draw(&self, seed: u64) -> Scenario {
         let RunOptions { nodes, faults } = &self.options;
-        if self.paths {
-            Scenario::draw(seed, *nodes, faults)
-        } else {
-            Scenario { schedule: Schedule::draw_with_messages(seed, *nodes, faults), paths: None }
+        match self.mode {
+            Mode::General => Schedule::draw_with_messages(seed, *nodes, faults).into(),
+            Mode::Paths => Scenario::draw(seed, *nodes, faults),
+            Mode::Stores => Scenario::draw_data(seed, faults),
         }
     }
 }
@@ -167,9 +178,14 @@ impl Drawn {
         let mut faults = self.options.as_deref().map_or(Ok(FaultOptions::default()), read::options)?;
         faults.faults_s = self.faults_s.unwrap_or(faults.faults_s);
         faults.check()?;
-        let source = Source { options: RunOptions { nodes: self.nodes, faults }, paths: self.paths };
+        let mode = match (self.paths, self.stores) {
+            (true, _) => Mode::Paths,
+            (_, true) => Mode::Stores,
+            _ => Mode::General,
+        };
+        let source = Source { options: RunOptions { nodes: self.nodes, faults }, mode };
         if self.paths {
-            let Scenario { schedule, paths } = source.draw(0);
+            let Scenario { schedule, paths, .. } = source.draw(0);
             paths.map_or(Ok(()), |paths| paths.check(&schedule))?;
         }
         Ok(source)

@@ -83,13 +83,11 @@ pub fn words(report: &Report) -> String {
             "satellites' links: {all} bytes a satellite and second, {contact} a second of contact"
         ));
     }
-    let paths = report
-        .coverage
-        .0
-        .iter()
-        .filter_map(|(name, n)| Some(format!("{} {n}", name.strip_prefix("paths:")?)));
-    let paths: Vec<String> = paths.collect();
-    lines.extend((!paths.is_empty()).then(|| format!("paths: {}", paths.join(", "))));
+    for table in ["paths:", "data:"] {
+        let figure = |(name, n): (&String, &u64)| Some(format!("{} {n}", name.strip_prefix(table)?));
+        let figures: Vec<String> = report.coverage.0.iter().filter_map(figure).collect();
+        lines.extend((!figures.is_empty()).then(|| format!("{table} {}", figures.join(", "))));
+    }
     lines.extend(report.reunions.iter().map(reunion));
     lines.extend(report.violations.iter().map(|violation| format!("VIOLATION {violation}")));
     lines.push(match (&report.unconverged, report.converged_after) {

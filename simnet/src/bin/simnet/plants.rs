@@ -41,8 +41,7 @@ mod sown {
     use super::Arguments;
     use crate::{threads, wall};
     use indicatif::{ProgressBar, ProgressStyle};
-    use orbweave_model::plant::Plant;
-    use orbweave_simnet::plants::{PlantReport, SEEDS_MAX, search};
+    use orbweave_simnet::plants::{Defect, PlantReport, SEEDS_MAX};
     use orbweave_simnet::{FaultOptions, RunOptions};
     use serde::Serialize;
     use std::collections::BTreeMap;
@@ -67,16 +66,16 @@ mod sown {
         let plants = named(&arguments.names)?;
         let faults = FaultOptions { faults_s: arguments.faults_s, ..FaultOptions::default() };
         let options = RunOptions { nodes: arguments.nodes, faults };
-        let tasks: Vec<(Plant, u32)> =
+        let tasks: Vec<(Defect, u32)> =
             plants.iter().flat_map(|plant| (0..arguments.starts).map(|start| (*plant, start))).collect();
         let bar = ProgressBar::new(tasks.len() as u64);
         if let Ok(style) = ProgressStyle::with_template("{bar:40} {pos}/{len} searches {msg}") {
             bar.set_style(style);
         }
-        let found: Mutex<BTreeMap<Plant, Found>> = Mutex::default();
+        let found: Mutex<BTreeMap<Defect, Found>> = Mutex::default();
         threads::each(arguments.jobs, tasks, |(plant, start)| {
             bar.set_message(plant.name());
-            let outcome = search(plant, start, SEEDS_MAX, &options);
+            let outcome = plant.search(start, SEEDS_MAX, &options);
             bar.inc(1);
             let Ok(mut found) = found.lock() else { return };
             let found = found.entry(plant).or_default();
@@ -91,7 +90,7 @@ mod sown {
             let Found { searches, words } = found.remove(&plant).unwrap_or_default();
             let (least, most) = (searches.iter().min(), searches.iter().max());
             let spread = format!("{:?} to {:?}", least.copied().flatten(), most.copied().flatten());
-            let report = PlantReport::of(plant, searches);
+            let report = plant.report(searches);
             if !arguments.json {
                 print(&report, &spread, words.as_deref());
             }
@@ -106,15 +105,15 @@ mod sown {
         Ok(all)
     }
 
-    fn named(names: &[String]) -> Result<Vec<Plant>, String> {
-        let known = || Plant::ALL.map(Plant::name).join(", ");
+    fn named(names: &[String]) -> Result<Vec<Defect>, String> {
+        let known = || Defect::all().map(Defect::name).collect::<Vec<_>>().join(", ");
         let of = |name: &String| {
-            let plant = Plant::ALL.into_iter().find(|plant| plant.name() == name);
+            let plant = Defect::all().find(|plant| plant.name() == name);
             plant.ok_or_else(|| format!("there is no defect {name:?}; there are {}", known()))
         };
-        let mut plants: Vec<Plant> = names.iter().map(of).collect::<Result<_, _>>()?;
+        let mut plants: Vec<Defect> = names.iter().map(of).collect::<Result<_, _>>()?;
         if plants.is_empty() {
-            plants = Plant::ALL.to_vec();
+            plants = Defect::all().collect();
         }
         plants.sort();
         plants.dedup();

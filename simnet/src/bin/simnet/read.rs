@@ -34,14 +34,14 @@ pub fn options(path: &Path) -> Result<FaultOptions, String> {
 /// A scenario, with the matrix of round trips that it names.
 pub fn scenario(path: &Path) -> Result<Scenario, String> {
     let folder = path.parent().unwrap_or(Path::new("."));
-    let Scenario { mut schedule, paths } =
+    let Scenario { mut schedule, paths, data } =
         Scenario::parse(&text(path)?).map_err(|e| format!("{}: {e}", path.display()))?;
     if let Some(matrix) = schedule.links.matrix.clone() {
         let file = folder.join(matrix);
         let measured = text(&file)?;
         schedule.links.read_matrix(&measured).map_err(|e| format!("{}: {e}", file.display()))?;
     }
-    Ok(Scenario { schedule: schedule.load(|name| text(&folder.join(name)))?, paths })
+    Ok(Scenario { schedule: schedule.load(|name| text(&folder.join(name)))?, paths, data })
 }
 
 fn text(path: &Path) -> Result<String, String> {

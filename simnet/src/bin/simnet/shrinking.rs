@@ -2,26 +2,34 @@
 
 use crate::Source;
 use indicatif::ProgressBar;
-use orbweave_simnet::schedule::{PathsPlan, Scenario};
+use orbweave_simnet::schedule::Scenario;
 use orbweave_simnet::{Run, Schedule, shrink};
 
 /// Shrinks a failing seed and prints what is left; says that it did not fail if so.
 pub fn run(seed: u64, source: &Source) -> Result<bool, String> {
-    let Scenario { mut schedule, mut paths } = source.draw(seed);
-    let first = Run::of_scenario(scenario(&schedule, &paths), seed).execute();
+    let mut tables = source.draw(seed);
+    let mut schedule = tables.schedule.clone();
+    let first = Run::of_scenario(tables.clone(), seed).execute();
     let (Some(failure), Some(symptom)) = (first.failure(), first.symptom()) else {
         eprintln!("seed {seed} does not fail: there is nothing to shrink");
         return Ok(true);
     };
-    let fails = |schedule: &Schedule, paths: &Option<PathsPlan>| {
-        let report = Run::of_scenario(scenario(schedule, paths), seed).until_broken().execute();
+    let fails = |schedule: &Schedule, tables: &Scenario| {
+        let report = Run::of_scenario(scenario(schedule, tables), seed).until_broken().execute();
         report.symptom().as_ref() == Some(&symptom)
     };
-    for k in (0..paths.as_ref().map_or(0, |plan| plan.events.len())).rev() {
-        let mut fewer = paths.clone();
-        fewer.iter_mut().for_each(|plan| drop(plan.events.remove(k)));
+    for k in (0..tables.paths.as_ref().map_or(0, |plan| plan.events.len())).rev() {
+        let mut fewer = tables.clone();
+        fewer.paths.iter_mut().for_each(|plan| drop(plan.events.remove(k)));
         if fails(&schedule, &fewer) {
-            paths = fewer;
+            tables = fewer;
+        }
+    }
+    for k in (0..tables.data.as_ref().map_or(0, |plan| plan.events.len())).rev() {
+        let mut fewer = tables.clone();
+        fewer.data.iter_mut().for_each(|plan| drop(plan.events.remove(k)));
+        if fails(&schedule, &fewer) {
+            tables = fewer;
         }
     }
     // What came after the first violation did not cause it.
@@ -29,7 +37,7 @@ pub fn run(seed: u64, source: &Source) -> Result<bool, String> {
         let mut early = schedule.clone();
         early.events.retain(|event| event.at_ms <= at_ms);
         (early.faults_s, early.converge_within_s) = (at_ms.div_ceil(1_000), Some(0));
-        if fails(&early, &paths) {
+        if fails(&early, &tables) {
             schedule = early;
         }
     }
@@ -43,13 +51,13 @@ pub fn run(seed: u64, source: &Source) -> Result<bool, String> {
             candidate.hosts.len()
         ));
         bar.tick();
-        fails(candidate, &paths)
+        fails(candidate, &tables)
     });
     bar.finish_and_clear();
     // Nothing but the search wants it to be well at once.
     small.converge_within_s = None;
     small.name = format!("seed-{seed}-{failure}");
-    let report = Run::of_scenario(scenario(&small, &paths), seed).execute();
+    let report = Run::of_scenario(scenario(&small, &tables), seed).execute();
     small.compact();
     println!("# Shrunk from seed {seed} in {runs} runs; {failure}:");
     for violation in report.violations.iter().take(3) {
@@ -58,12 +66,14 @@ pub fn run(seed: u64, source: &Source) -> Result<bool, String> {
     if let Some(why) = &report.unconverged {
         println!("# {}", why.replace('\n', " "));
     }
-    println!("{}", scenario(&small, &paths).to_toml());
+    println!("{}", scenario(&small, &tables).to_toml());
     Ok(false)
 }
 
-fn scenario(schedule: &Schedule, paths: &Option<PathsPlan>) -> Scenario {
-    let mut paths = paths.clone();
+/// A schedule with the other tables of a scenario.
+fn scenario(schedule: &Schedule, tables: &Scenario) -> Scenario {
+    let (mut paths, mut data) = (tables.paths.clone(), tables.data.clone());
     paths.iter_mut().for_each(|plan| plan.retain_hosts_of(schedule));
-    Scenario { schedule: schedule.clone(), paths }
+    data.iter_mut().for_each(|plan| plan.retain_hosts_of(schedule));
+    Scenario { schedule: schedule.clone(), paths, data }
 }

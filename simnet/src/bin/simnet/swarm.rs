@@ -1,6 +1,6 @@
 //! `simnet swarm`: many seeds, one run a thread.
 
-use crate::{Source, shrinking, threads, wall};
+use crate::{Mode, Source, shrinking, threads, wall};
 use indicatif::{ProgressBar, ProgressStyle};
 use orbweave_simnet::run::{Coverage, Recovery};
 use orbweave_simnet::{FaultOptions, Report, Run};
@@ -91,10 +91,13 @@ pub fn run(swarm: &Swarm) -> Result<bool, String> {
     let mut found = found.into_inner().map_err(|_| "a thread of the swarm panicked".to_owned())?;
     found.broken.sort_by_key(|broken| broken.seed);
     found.unconverged.sort();
-    let Source { options, paths } = &swarm.source;
+    let Source { options, mode } = &swarm.source;
     let usual = FaultOptions { faults_s: options.faults.faults_s, ..FaultOptions::default() };
-    let rare =
-        if count >= ASKED_FROM && options.faults == usual && !paths { found.rare(count) } else { Vec::new() };
+    let rare = if count >= ASKED_FROM && options.faults == usual && *mode == Mode::General {
+        found.rare(count)
+    } else {
+        Vec::new()
+    };
     for what in &rare {
         eprintln!(
             "{what} occurs in less than one of {COVERED_ONE_IN} seeds: what is drawn does not cover it"

@@ -34,7 +34,7 @@ impl Scenario {
             plan.no_relay = names.iter().filter(|_| dice.chance(300_000)).cloned().collect();
         }
         plan.events = faults(&mut dice, &names, &options);
-        Self { schedule, paths: Some(plan) }
+        Self { schedule, paths: Some(plan), data: None }
     }
 }
 

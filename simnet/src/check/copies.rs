@@ -1,0 +1,186 @@
+//! Copies of stored data, judged by the hosts' disks in runs with a `[data]` table.
+//!
+//! When a voter's record that it has joined a set becomes durable, its disk holds every key and object that an
+//! earlier set acknowledged. In the end all voters are alive, and there are three if enough hosts exist.
+
+use super::{Checker, Observed};
+use crate::cluster::Cluster;
+use crate::data::{Item, Written};
+use crate::host::Host;
+use orbweave_core::cordon::Service;
+use orbweave_core::durability::COPIES;
+use orbweave_core::entry::{Entry, StoreEntry};
+use orbweave_core::exclusive::{Change, Exclusive};
+use orbweave_core::object::ObjectEntry;
+use orbweave_core::voting::Votes;
+use orbweave_model::{WorkloadName, limit, wire};
+use orbweave_state::record::{Record, RecordKind};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// See the [module](self).
+#[derive(Debug, Default)]
+pub(crate) struct Handover {
+    /// The last set that each host joined.
+    joined: BTreeMap<(usize, WorkloadName), Change>,
+}
+
+impl Checker for Handover {
+    fn name(&self) -> &'static str {
+        "handover"
+    }
+
+    fn reads_messages(&self) -> bool {
+        false
+    }
+
+    fn observe(&mut self, cluster: &Cluster, i: usize, event: &Observed<'_>) -> Result<(), String> {
+        let (Some(data), Observed::Durable { records, .. }) = (&cluster.data, event) else { return Ok(()) };
+        let host = &cluster.hosts[i];
+        for (name, set) in records.iter().filter_map(|bytes| joined_set(host, &cluster.read(bytes)?)) {
+            if let Some(written) = data.stores.get(&name)
+                && self.joined.insert((i, name.clone()), set) != Some(set)
+                && set != Change::default()
+            {
+                let earlier = written.acknowledged.iter().filter(|(_, of)| **of < set.number());
+                holds(host, &name, earlier.map(|(item, _)| *item))
+                    .map_err(|why| format!("it joins voter set {} of {name}, and {why}", set.number()))?;
+            }
+        }
+        Ok(())
+    }
+
+    fn at_end(&mut self, cluster: &Cluster) -> Result<(), String> {
+        cluster.data.as_ref().map_or(Ok(()), |data| data.check_histories())
+    }
+}
+
+/// The workload and the voter set that a host's own record of votes names.
+fn joined_set(host: &Host, record: &Record) -> Option<(WorkloadName, Change)> {
+    let id = Some(record.id()).filter(|id| id.kind == RecordKind::VOTE && id.author == host.id.into())?;
+    Some((id.key.parse().ok()?, Votes::decode(record.body()).ok()?.change.unwrap_or_default()))
+}
+
+/// The items of a workload whose registers have a value on a host's disk, by store and name.
+fn registers(host: &Host, workload: &WorkloadName) -> BTreeSet<(String, String)> {
+    let register = |bytes| match wire::decode_open("an entry", bytes, 2 * limit::LETTER_BYTES_MAX).ok()? {
+        Entry::Store(StoreEntry::Register(entry)) if entry.workload == *workload => {
+            let value = entry.content.value?;
+            let is_unfinished =
+                ObjectEntry::decode(Some(&value)).is_ok_and(|object| object.current.is_none());
+            // The suffix tells a store's incarnations apart.
+            let store = entry.store.split('@').next()?.to_owned();
+            (!is_unfinished).then_some((store, entry.key))
+        }
+        _ => None,
+    };
+    host.disk.entries().filter_map(register).collect()
+}
+
+/// Whether a host's disk has these items, with the bytes of objects.
+fn holds(host: &Host, workload: &WorkloadName, items: impl Iterator<Item = Item>) -> Result<(), String> {
+    let registers = registers(host, workload);
+    for item in items {
+        if !registers.contains(&(item.store(), item.name())) {
+            return Err(format!("lacks the key {}", item.name()));
+        }
+        if matches!(item, Item::Object(upload) if !host.disk.has_object(workload, upload)) {
+            return Err(format!("lacks the bytes of {}", item.name()));
+        }
+    }
+    Ok(())
+}
+
+impl Cluster {
+    /// The workloads of the `[data]` table.
+    pub(crate) fn data_workloads(&self) -> impl Iterator<Item = &WorkloadName> {
+        self.data.iter().flat_map(|data| data.stores.keys().chain(&data.exclusive))
+    }
+
+    /// The newest voter set of a workload that any running node knows.
+    pub(crate) fn newest_voters(&self, workload: &WorkloadName) -> Option<&Exclusive> {
+        let known = self.hosts.iter().filter_map(|host| host.node.as_ref()?.current_voters(workload));
+        known.max_by_key(|voters| voters.change())
+    }
+
+    /// The newest voter set that a host's disk says it has joined.
+    fn joined_on_disk(&self, host: &Host, workload: &WorkloadName) -> Change {
+        let records = host.disk.durable_about(RecordKind::VOTE, Some(workload.as_str()));
+        let joined = records.into_iter().find_map(|bytes| joined_set(host, &self.read(bytes)?));
+        joined.map(|(_, set)| set).unwrap_or_default()
+    }
+
+    /// The voters of a workload, if each has joined their set and no host has joined a later one.
+    pub(crate) fn settled_voters(&self, workload: &WorkloadName) -> Result<Vec<usize>, String> {
+        let voters =
+            self.newest_voters(workload).ok_or_else(|| format!("no node knows the voters of {workload}"))?;
+        let is_voter = |host: &Host| voters.lenders().contains(&host.id);
+        for host in &self.hosts {
+            let (joined, set) = (self.joined_on_disk(host, workload), voters.change());
+            if joined.number() > set.number() || (is_voter(host) && joined != set) {
+                let (name, joined, set) = (&host.name, joined.number(), set.number());
+                return Err(format!(
+                    "{name} is in voter set {joined} of {workload}, and the newest is {set}"
+                ));
+            }
+        }
+        Ok((0..self.hosts.len()).filter(|i| is_voter(&self.hosts[*i])).collect())
+    }
+}
+
+/// Whether every workload has all its copies on live voters, and everything was read back.
+pub(crate) fn has_all_copies(cluster: &Cluster) -> Result<(), String> {
+    let Some(data) = &cluster.data else { return Ok(()) };
+    for workload in cluster.data_workloads() {
+        let voters = cluster.settled_voters(workload)?;
+        let voters: Vec<&Host> = voters.into_iter().map(|i| &cluster.hosts[i]).collect();
+        let is_open = |host: &Host| host.up().is_some_and(|node| node.service(host.id) == Service::Open);
+        if let Some(absent) = voters.iter().find(|host| !is_open(host)) {
+            return Err(format!("{} is stopped or drained, and still a voter of {workload}", absent.name));
+        }
+        let newest = cluster.newest_voters(workload);
+        let is_behind = |(_, host): &(usize, &Host)| {
+            host.up().is_some_and(|node| node.current_voters(workload) != newest)
+        };
+        if let Some((_, host)) = cluster.up().find(is_behind) {
+            return Err(format!("{} does not know the newest voters of {workload}", host.name));
+        }
+        let written = data.stores.get(workload);
+        let may_vote =
+            |host: &Host| written.is_some() || voters.iter().all(|v| v.options.zone == host.options.zone);
+        let able = cluster.hosts.iter().filter(|host| is_open(host) && may_vote(host)).count();
+        if voters.len() < COPIES && able >= COPIES {
+            return Err(format!("{workload} has too few voters: {}, with {able} hosts", voters.len()));
+        }
+        if let Some(written) = written {
+            data.is_audited()?;
+            holds_all(&voters, (workload, newest.map(Exclusive::change).unwrap_or_default()), written)?;
+        }
+    }
+    Ok(())
+}
+
+/// Each voter has the bytes of all objects and the keys of earlier sets. A majority has each key of this set.
+fn holds_all(
+    voters: &[&Host],
+    (workload, set): (&WorkloadName, Change),
+    written: &Written,
+) -> Result<(), String> {
+    let once = written.acknowledged.keys().filter_map(|item| match item {
+        Item::Object(upload) => Some((item, upload)),
+        _ => None,
+    });
+    for (item, upload) in once.chain(&written.last_uploads) {
+        if let Some(host) = voters.iter().find(|host| !host.disk.has_object(workload, *upload)) {
+            return Err(format!("{} lacks the bytes of {} of {workload}", host.name, item.name()));
+        }
+    }
+    let disks: Vec<_> = voters.iter().map(|host| registers(host, workload)).collect();
+    for (item, of) in &written.acknowledged {
+        let key = (item.store(), item.name());
+        let copies = disks.iter().filter(|disk| disk.contains(&key)).count();
+        if copies < if *of < set.number() { voters.len() } else { voters.len() / 2 + 1 } {
+            return Err(format!("only {copies} voters have the key {} of {workload}", item.name()));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,157 @@
+//! The `[data]` table of a scenario: clients of stored data, and an operator who replaces machines.
+
+use super::{Schedule, TIME_MAX_S};
+use orbweave_core::durability::REPLACE_AFTER;
+use orbweave_core::exclusive::VOTERS_MAX;
+use orbweave_model::WorkloadName;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+/// With this table, every host writes and reads keys and objects of the stores that it deploys.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
+pub struct DataPlan {
+    /// How long a voter may be dead before it is replaced.
+    pub replace_after_ms: u64,
+    /// The mean time between two operations of one host on one workload.
+    pub operation_every_ms: u64,
+    /// Expects every write of a key to succeed within this time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub writes_within_ms: Option<u64>,
+    /// The operator's actions.
+    #[serde(rename = "event", skip_serializing_if = "Vec::is_empty")]
+    pub events: Vec<DataEvent>,
+}
+
+impl Default for DataPlan {
+    fn default() -> Self {
+        Self {
+            replace_after_ms: REPLACE_AFTER.as_millis() as u64,
+            operation_every_ms: 500,
+            writes_within_ms: None,
+            events: Vec::new(),
+        }
+    }
+}
+
+/// An action and its time.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+pub struct DataEvent {
+    /// Milliseconds since the start.
+    pub at_ms: u64,
+    /// The action.
+    #[serde(rename = "do")]
+    pub action: DataAction,
+}
+
+/// An action of the operator. `at` names the host that receives the command, or else the next one that is up.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case", rename_all_fields = "kebab-case")]
+pub enum DataAction {
+    /// Deploys a workload with voters that the host chooses. A later deploy records the current voters.
+    Deploy {
+        /// Its name.
+        workload: String,
+        /// Its data.
+        kind: DataKind,
+        /// The number of replicas.
+        replicas: u32,
+        /// The host that receives the command.
+        at: String,
+    },
+    /// Drains a host. It is stopped and wiped as soon as `at` reports no risk.
+    Retire {
+        /// The host to drain.
+        node: String,
+        /// The host that receives the command.
+        at: String,
+    },
+    /// A host and its disk are lost without warning, as soon as all data has three copies.
+    Lose(String),
+    /// A host's key is revoked, as soon as all data has three copies.
+    Revoke {
+        /// The host to revoke.
+        node: String,
+        /// The host that receives the command.
+        at: String,
+    },
+    /// Names a workload's next voters.
+    Order {
+        /// The workload.
+        workload: String,
+        /// The new voters.
+        voters: Vec<String>,
+        /// The host that receives the command.
+        at: String,
+    },
+}
+
+/// The data of a workload.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum DataKind {
+    /// A key-value store and a container.
+    Stores,
+    /// The same, with voters in different zones.
+    StoresAcrossZones,
+    /// The leases and counters of exclusive work.
+    Exclusive,
+}
+
+impl DataAction {
+    /// The hosts that it names.
+    fn hosts(&self) -> Vec<&String> {
+        match self {
+            Self::Deploy { at: node, .. } | Self::Lose(node) => vec![node],
+            Self::Retire { node, at } | Self::Revoke { node, at } => vec![node, at],
+            Self::Order { voters, at, .. } => voters.iter().chain([at]).collect(),
+        }
+    }
+
+    fn check(&self, hosts: &[String]) -> Result<(), String> {
+        if let Some(unknown) = self.hosts().into_iter().find(|name| !hosts.contains(name)) {
+            return Err(format!("there is no host {unknown:?}"));
+        }
+        if let Self::Deploy { workload, .. } | Self::Order { workload, .. } = self {
+            workload.parse::<WorkloadName>().map_err(|e| format!("{workload:?}: {e}"))?;
+        }
+        if let Self::Order { voters, .. } = self
+            && (!(1..=VOTERS_MAX).contains(&voters.len())
+                || voters.iter().collect::<BTreeSet<_>>().len() < voters.len())
+        {
+            return Err(format!("an order names 1 to {VOTERS_MAX} different hosts"));
+        }
+        Ok(())
+    }
+}
+
+impl DataPlan {
+    /// The time of the last event, in milliseconds.
+    pub(crate) fn end_ms(&self) -> u64 {
+        self.events.iter().map(|event| event.at_ms).max().unwrap_or(0)
+    }
+
+    /// Drops the events that name a host which a shrunk schedule no longer has.
+    pub fn retain_hosts_of(&mut self, schedule: &Schedule) {
+        let names = schedule.host_names();
+        self.events.retain(|event| event.action.hosts().into_iter().all(|name| names.contains(name)));
+    }
+
+    /// Checks that the plan fits a schedule.
+    pub(super) fn check(&self, schedule: &Schedule) -> Result<(), String> {
+        let names = schedule.host_names();
+        self.events.iter().try_for_each(|event| event.action.check(&names))?;
+        if self.end_ms().max(self.replace_after_ms).max(self.operation_every_ms) > TIME_MAX_S * 1_000 {
+            return Err(format!("a time is longer than {TIME_MAX_S} s"));
+        }
+        if self.operation_every_ms == 0 {
+            return Err("operation-every-ms must be at least 1".into());
+        }
+        if schedule.sky.is_some() || schedule.hosts.iter().any(|group| group.island > 0 || group.islands > 1)
+        {
+            return Err("[data] is not simulated together with [sky] or islands; remove one of them".into());
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,216 @@
+//! Draws a small mesh whose machines are added, retired, lost and revoked during faults.
+
+use super::{Draw, kinds, luck};
+use crate::dice::Dice;
+use crate::schedule::{
+    Action, DataAction, DataEvent, DataKind, DataPlan, FaultOptions, Hosts, Kind, Medium, Net, Scenario,
+    Schedule, Timed,
+};
+use orbweave_core::durability::COPIES;
+use std::time::Duration;
+
+/// The number of machines in each zone.
+const LAYOUTS: [&[u32]; 10] =
+    [&[3], &[3], &[4], &[5], &[6], &[1, 1, 1], &[2, 1, 1], &[2, 2], &[2, 2, 2], &[3, 2, 1]];
+/// The range of the mean time between two actions of the operator.
+const ACTION_EVERY_MS: (u64, u64) = (15_000, 60_000);
+/// A machine and its replacement overlap, or are both absent, for at most this time.
+const OVERLAP_MS: u64 = 30_000;
+/// Faults still hit a machine for this time after its removal was requested.
+const LEAVES_WITHIN_MS: u64 = 30_000;
+const DEPLOY_MS: u64 = 8_000;
+const EXCLUSIVE: &str = "counter";
+
+/// The operator's plan, while it is drawn.
+struct Operator {
+    dice: Dice,
+    hosts: Vec<Hosts>,
+    /// For each host, when it starts and when its removal is requested.
+    service: Vec<(u64, u64)>,
+    workloads: Vec<(&'static str, DataKind)>,
+    /// Joins and deletions.
+    events: Vec<Timed>,
+    actions: Vec<DataEvent>,
+    end_ms: u64,
+}
+
+impl Scenario {
+    /// Draws a run with a `[data]` table. The seed decides the number of nodes.
+    pub fn draw_data(seed: u64, options: &FaultOptions) -> Self {
+        let (dice, options) = (Dice::new(seed), without_unrelated_faults(options));
+        let mut operator = Operator::new(dice.child(luck::DATA), options.faults_s * 1_000);
+        operator.plan(options.quiet_s * 1_000);
+        let mut events = faults(&dice, &operator, &options);
+        let Operator { mut dice, hosts, events: joins, mut actions, .. } = operator;
+        events.extend(joins);
+        events.sort_by_key(|event| event.at_ms);
+        actions.sort_by_key(|event| event.at_ms);
+        let mut links = Net { gossip: !options.gossip_off || dice.chance(800_000), ..Net::default() };
+        if dice.chance(500_000) {
+            (links.between, links.between_ms) = (Medium::Wan, dice.between(5, 60));
+        }
+        let data = DataPlan {
+            replace_after_ms: dice.between(5_000, 60_000),
+            events: actions,
+            ..DataPlan::default()
+        };
+        let schedule = Schedule {
+            name: format!("seed-{seed}"),
+            seed: Some(seed),
+            faults_s: options.faults_s,
+            converge_within_s: None,
+            calm_s: None,
+            links,
+            sky: None,
+            hosts,
+            events,
+            repeats: Vec::new(),
+            kills: None,
+            measured: None,
+            watched: true,
+            healed: true,
+            random: None,
+            expectations: Vec::new(),
+        };
+        Self { schedule, paths: None, data: Some(data) }
+    }
+}
+
+/// Only the operator's plan destroys disks, since it waits for three copies. Voters are trusted.
+fn without_unrelated_faults(options: &FaultOptions) -> FaultOptions {
+    FaultOptions {
+        lost_disk: 0,
+        clock_jump: 0,
+        epoch: 0,
+        gateways_lost: 0,
+        refusal: 0,
+        stranger: 0,
+        liar: 0,
+        lasts_ms: (options.lasts_ms.0, options.lasts_ms.1.min(45_000).max(options.lasts_ms.0)),
+        ..options.clone()
+    }
+}
+
+/// Faults of the machines that are in service at each time. Partitions and crashes are always on.
+fn faults(dice: &Dice, operator: &Operator, options: &FaultOptions) -> Vec<Timed> {
+    let mut on = kinds(&mut dice.child(luck::FLEET), options);
+    on.extend([Kind::Crash, Kind::Partition]);
+    let weighted = Kind::EVENTS.into_iter().filter(|kind| on.contains(kind));
+    // Capped, since weights come from a file.
+    let weighted: Vec<Kind> = weighted
+        .flat_map(|kind| std::iter::repeat_n(kind, options.weight(kind).min(1_000) as usize))
+        .collect();
+    let mut draw = Draw::new(dice.child(luck::FAULTS), Vec::new(), on, options);
+    let mean = Duration::from_millis(draw.dice.between(options.every_ms.0, options.every_ms.1));
+    let mut at = options.quiet_s * 1_000;
+    loop {
+        at += draw.dice.exponential(mean).as_millis() as u64 + 1;
+        let Some(kind) = draw.dice.pick(&weighted).copied().filter(|_| at < operator.end_ms) else {
+            return draw.finished();
+        };
+        let present = operator.hosts.iter().zip(&operator.service);
+        let present =
+            present.filter(|(_, (from, to))| (*from..to.saturating_add(LEAVES_WITHIN_MS)).contains(&at));
+        draw.hosts = present.map(|(host, _)| host.clone()).collect();
+        if !draw.hosts.is_empty() {
+            draw.fault(kind, at);
+        }
+    }
+}
+
+impl Operator {
+    fn new(dice: Dice, end_ms: u64) -> Self {
+        let (hosts, service, workloads) = (Vec::new(), Vec::new(), Vec::new());
+        Self { dice, hosts, service, workloads, events: Vec::new(), actions: Vec::new(), end_ms }
+    }
+
+    fn plan(&mut self, quiet_ms: u64) {
+        let layout = self.dice.pick(&LAYOUTS).copied().unwrap_or_default();
+        let grows = self.dice.chance(400_000);
+        let mut at = quiet_ms;
+        for (site, count) in (0..).zip(layout) {
+            for _ in 0..*count {
+                let is_late = grows && !self.hosts.is_empty();
+                at += if is_late { self.dice.between(500, 20_000) } else { 0 };
+                self.add(site, if is_late { at } else { 0 });
+            }
+        }
+        self.workloads.push(("accounts", DataKind::Stores));
+        for other in [("photos", DataKind::StoresAcrossZones), (EXCLUSIVE, DataKind::Exclusive)] {
+            self.workloads.extend(self.dice.chance(500_000).then_some(other));
+        }
+        for (workload, kind) in self.workloads.clone() {
+            self.deploy(DEPLOY_MS, (workload, kind), self.hosts[0].name.clone());
+        }
+        let mean = Duration::from_millis(self.dice.between(ACTION_EVERY_MS.0, ACTION_EVERY_MS.1));
+        loop {
+            at += self.dice.exponential(mean).as_millis() as u64 + 1;
+            if at >= self.end_ms {
+                break;
+            }
+            self.act(at);
+        }
+        // Exclusive work stays in its zone, so it needs three nodes there in the end.
+        if self.workloads.iter().any(|(name, _)| *name == EXCLUSIVE) {
+            for _ in layout[0] as usize..COPIES {
+                self.add(0, self.end_ms);
+            }
+        }
+    }
+
+    /// Adds a machine to a zone.
+    fn add(&mut self, site: u32, at_ms: u64) {
+        let (name, at_ms) = (format!("node-{}", self.hosts.len()), at_ms.min(self.end_ms));
+        let host = Hosts { site, zone: format!("zone-{site}"), spare: at_ms > 0, ..Hosts::one(&name) };
+        if host.spare {
+            self.events.push(Timed { at_ms, action: Action::Start(vec![name]), part_of: None });
+        }
+        self.hosts.push(host);
+        self.service.push((at_ms, u64::MAX));
+    }
+
+    fn deploy(&mut self, at_ms: u64, (workload, kind): (&str, DataKind), at: String) {
+        let replicas = self.dice.between(1, 3) as u32;
+        let action = DataAction::Deploy { workload: workload.into(), kind, replicas, at };
+        self.actions.push(DataEvent { at_ms: at_ms.min(self.end_ms), action });
+    }
+
+    fn act(&mut self, at_ms: u64) {
+        let serves = |i: &usize| (self.service[*i].0..self.service[*i].1).contains(&at_ms);
+        let mut serving: Vec<usize> = (0..self.hosts.len()).filter(serves).collect();
+        self.dice.shuffle(&mut serving);
+        let ([victim, entry, ..], Some(&(workload, kind))) = (&serving[..], self.dice.pick(&self.workloads))
+        else {
+            return;
+        };
+        let (node, at) = (self.hosts[*victim].name.clone(), self.hosts[*entry].name.clone());
+        let removal = match self.dice.below(16) {
+            0..5 => DataAction::Retire { node, at },
+            5..9 => DataAction::Lose(node),
+            9..11 => DataAction::Revoke { node, at },
+            11..14 => {
+                let may_vote = |host: &&Hosts| kind != DataKind::Exclusive || host.site == 0;
+                let able = serving.iter().map(|i| &self.hosts[*i]).filter(may_vote);
+                let mut voters: Vec<String> = able.map(|host| host.name.clone()).collect();
+                voters.truncate(if voters.len() >= 5 && self.dice.chance(200_000) { 5 } else { COPIES });
+                if voters.len() >= COPIES {
+                    let action = DataAction::Order { workload: workload.into(), voters, at };
+                    self.actions.push(DataEvent { at_ms, action });
+                }
+                return;
+            }
+            14 => return self.deploy(at_ms, (workload, kind), at),
+            _ => {
+                // The data of a deleted workload is kept, and moves like any other.
+                let action = Action::Delete { workload: workload.into(), node };
+                self.events.push(Timed { at_ms, action, part_of: None });
+                let again = at_ms + self.dice.between(5_000, 60_000);
+                return self.deploy(again, (workload, kind), at);
+            }
+        };
+        self.actions.push(DataEvent { at_ms, action: removal });
+        self.service[*victim].1 = at_ms;
+        let joins = (at_ms + self.dice.below(2 * OVERLAP_MS)).saturating_sub(OVERLAP_MS);
+        self.add(self.hosts[*victim].site, joins.max(DEPLOY_MS));
+    }
+}

@@ -1,0 +1,77 @@
+//! A whole scenario file. [`Schedule`] is a released type that cannot gain a field, so [`Scenario`] holds the
+//! newer tables beside it.
+
+use super::{DataPlan, PathsPlan, ScenarioError, Schedule};
+use serde::{Deserialize, Serialize};
+
+/// A whole scenario file.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Scenario {
+    /// Everything but `[paths]` and `[data]`.
+    pub schedule: Schedule,
+    /// Without it, hosts are linked directly and run no path selection.
+    pub paths: Option<PathsPlan>,
+    /// Without it, only replicas use stores, and there are no objects.
+    pub data: Option<DataPlan>,
+}
+
+/// The tables that are not part of a [`Schedule`].
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Tables {
+    paths: Option<PathsPlan>,
+    data: Option<DataPlan>,
+}
+
+impl From<Schedule> for Scenario {
+    fn from(schedule: Schedule) -> Self {
+        Self { schedule, paths: None, data: None }
+    }
+}
+
+impl Scenario {
+    /// Reads a scenario file. An error names the line and the field.
+    pub fn parse(text: &str) -> Result<Self, ScenarioError> {
+        let (tables, rest) = split_tables(text);
+        let schedule = Schedule::parse(&rest)?;
+        let Tables { paths, data } =
+            toml::from_str(&tables).map_err(|e| ScenarioError::Toml(e.to_string()))?;
+        let error = |table: &str, why| {
+            let line = text.lines().position(|line| table_of(line) == Some(table)).unwrap_or(0) + 1;
+            ScenarioError::Field { line, field: table.into(), why }
+        };
+        paths.iter().try_for_each(|plan| plan.check(&schedule)).map_err(|why| error("paths", why))?;
+        data.iter().try_for_each(|plan| plan.check(&schedule)).map_err(|why| error("data", why))?;
+        Ok(Self { schedule, paths, data })
+    }
+
+    /// The scenario file.
+    pub fn to_toml(&self) -> String {
+        let schedule = self.schedule.to_toml();
+        if self.paths.is_none() && self.data.is_none() {
+            return schedule;
+        }
+        let tables = toml::to_string(&Tables { paths: self.paths.clone(), data: self.data.clone() });
+        format!("{schedule}\n{}", tables.unwrap_or_else(|error| format!("# {error}\n")))
+    }
+}
+
+/// The top-level table of a line that is a header.
+fn table_of(line: &str) -> Option<&str> {
+    let name = line.trim_start().strip_prefix('[')?.trim_start_matches(['[', ' ']);
+    // Lines of a nested array start with a bracket too, but never continue with a letter.
+    name.split(['.', ']', ' ']).next().filter(|name| name.starts_with(|c: char| c.is_ascii_alphabetic()))
+}
+
+/// Splits a file into [`Tables`] and the rest. Blank lines stand in for the other part, so that errors name the
+/// right line.
+fn split_tables(text: &str) -> (String, String) {
+    let (mut tables, mut rest, mut is_table) = (String::new(), String::new(), false);
+    for line in text.lines() {
+        is_table = table_of(line).map_or(is_table, |name| matches!(name, "paths" | "data"));
+        if is_table { &mut tables } else { &mut rest }.push_str(line);
+        tables.push('\n');
+        rest.push('\n');
+    }
+    (tables, rest)
+}

@@ -1,0 +1,41 @@
+//! Stored data survives the replacement of machines.
+
+use orbweave_simnet::schedule::Scenario;
+use orbweave_simnet::{FaultOptions, Report, Run};
+
+const PLANNED: &str = include_str!("../../scenarios/data/replace-every-machine.toml");
+
+fn figure(report: &Report, name: &str) -> u64 {
+    report.coverage.0.get(&format!("data:{name}")).copied().unwrap_or(0)
+}
+
+#[test]
+fn replacing_every_machine_loses_nothing_and_pauses_writes_for_under_a_second() {
+    let report = Run::of_scenario(Scenario::parse(PLANNED).expect("a scenario"), 1).execute();
+    assert_eq!(report.failure(), None, "{report:#?}\n{}", report.story);
+    assert_eq!(figure(&report, "retired"), 3);
+    assert!(figure(&report, "keys-written") > 1_000 && figure(&report, "fetches") > 300, "{report:#?}");
+}
+
+#[test]
+fn drawn_drains_losses_and_revocations_end_with_three_copies() {
+    let options = FaultOptions { faults_s: 200, ..FaultOptions::default() };
+    let run = |seed| {
+        let scenario = Scenario::draw_data(seed, &options);
+        assert_eq!(Scenario::parse(&scenario.to_toml()).as_ref(), Ok(&scenario));
+        let report = Run::of_scenario(scenario, seed).execute();
+        assert_eq!(report.failure(), None, "seed {seed}: {report:#?}\n{}", report.story);
+        report
+    };
+    let reports: Vec<Report> = (0..4).map(run).collect();
+    for name in ["retired", "lost", "revoked", "orders", "fetches"] {
+        assert!(reports.iter().any(|report| figure(report, name) > 0), "no seed covers {name}");
+    }
+}
+
+#[test]
+fn a_mistake_in_the_data_table_is_reported_with_its_line() {
+    let text = "name = 'x'\n[[hosts]]\nname = 'a'\n[[data.event]]\nat-ms = 1\ndo = { lose = 'b' }\n";
+    let error = Scenario::parse(text).expect_err("a mistake").to_string();
+    assert_eq!(error, "line 4: data: there is no host \"b\"");
+}
