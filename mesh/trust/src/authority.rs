@@ -101,6 +101,22 @@ impl Authority {
         self.holds(key, roles, |_| true)
     }
 
+    /// Every key that was granted or delegated a role, including revoked keys.
+    #[doc(hidden)]
+    pub fn keys(&self) -> BTreeSet<PublicKey> {
+        self.genesis.grants.iter().map(|grant| grant.key).chain(self.delegated.keys().copied()).collect()
+    }
+
+    /// The rights that would hold after revoking a key. For previews only: no document backs the revocation.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn assuming_revoked(&self, key: PublicKey) -> Self {
+        let mut after = self.clone();
+        after.revoked.insert(key);
+        after.review();
+        after
+    }
+
     fn holds(&self, key: &PublicKey, roles: Roles, counts: impl Fn(Wall) -> bool) -> bool {
         if self.is_revoked(key) {
             return false;
@@ -156,6 +172,7 @@ impl Authority {
                 TrustStatement::Revoke { key } => Some(key),
                 TrustStatement::Delegate { .. } => None,
             })
+            .chain(self.revoked.iter().copied())
             .collect();
         let mut delegated: BTreeMap<PublicKey, Vec<(Roles, Wall)>> = BTreeMap::new();
         for (statement, signed) in statements() {

@@ -144,6 +144,13 @@ impl TrustStatement {
         open(document, mesh, genesis, check)?.1
     }
 
+    /// Reads a document that was verified before, without checking its signatures again.
+    #[doc(hidden)]
+    pub fn read_verified(document: &[u8]) -> Option<TrustStatement> {
+        let signed = Signed::read(WHAT, document, DOCUMENT_BYTES_MAX, SIGNATURES_MAX).ok()?;
+        wire::decode_open::<Body>(WHAT, &signed.payload, DOCUMENT_BYTES_MAX).ok()?.statement().ok()
+    }
+
     /// The key that it is about.
     pub fn key(&self) -> &PublicKey {
         match self {

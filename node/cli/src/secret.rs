@@ -2,24 +2,44 @@
 
 use super::args::{SecretCommand, SecretRemoveArgs, SecretSetArgs};
 use super::failure::Failure;
-use super::output::{self, Format, cell, table};
+use super::output::{self, Format, Paint, cell, table};
 use super::release;
+use http::StatusCode;
 use orbweave_core::secrets::{SALT_BYTES, Secret, VALUE_BYTES_MAX};
-use orbweave_host::api::Client;
-use orbweave_host::api::secret::{SecretView, SetSecret};
+use orbweave_host::api::secret::{SecretCopies, SecretView, SetSecret};
 use orbweave_host::api::types::Status;
+use orbweave_host::api::{Client, ClientError};
 use orbweave_host::state_dir::{StateDir, random_bytes};
 use orbweave_input::manifest::{self, NO_SECRET_NAME, Uses};
 use orbweave_input::words;
 use orbweave_model::uses::is_plain_name;
-use orbweave_model::{Hash, Hlc, Wall, WorkloadName, wire};
+use orbweave_model::{Hash, Hlc, PublicKey, Wall, WorkloadName, wire};
 use orbweave_state::record::{Record, RecordKind};
 use orbweave_trust::SecretKey;
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
+use serde::Serialize;
 use std::io::{self, IsTerminal, Read};
 use std::path::Path;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
 
 const ROUTE: &str = "/v1/secrets";
+/// How long `secret set` waits for copies on other nodes.
+const COPY_WAIT: Duration = Duration::from_secs(10);
+const COPY_POLL: Duration = Duration::from_millis(100);
+
+/// A row of `secret ls`.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Listed {
+    #[serde(flatten)]
+    secret: SecretView,
+    copies: Option<u32>,
+    copies_wanted: Option<u32>,
+    nodes: Vec<String>,
+    /// The revoked key because of which workloads do not get the value.
+    revoked: Option<PublicKey>,
+}
 
 /// Does what was said.
 pub async fn run(client: &Client, dir: &StateDir, command: SecretCommand) -> Result<(), Failure> {
@@ -68,13 +88,52 @@ async fn set(client: &Client, dir: &StateDir, args: SecretSetArgs) -> Result<(),
     client.post_bytes(ROUTE, wire::encode(&SetSecret { record, salted }).into()).await?;
     let users = before.as_ref().map(users).filter(|users| !users.is_empty());
     let users = users.map(|users| format!("; it goes to {users} without a restart")).unwrap_or_default();
-    output::say(&format!("Set the secret {name}, version {}{users}\n", next_version(before.as_ref())))
+    let copies = until_copied(client, name).await;
+    let kept = copies.as_ref().map(|c| format!("; {} on {}", count(c.copies), c.nodes.join(", ")));
+    let (version, kept) = (next_version(before.as_ref()), kept.unwrap_or_default());
+    output::say(&format!("Set the secret {name}, version {version}{kept}{users}\n"))?;
+    match copies {
+        Some(copies) if copies.copies < copies.wanted => output::warn(&format!(
+            "only {} of {} copies exist so far; the mesh keeps trying: see `orbweave secret ls`",
+            copies.copies, copies.wanted
+        )),
+        Some(copies) if copies.copies == 1 => {
+            output::note("It is lost if this node is lost. The mesh makes up to 3 copies when nodes join")
+        }
+        _ => {}
+    }
+    Ok(())
+}
+
+fn count(copies: u32) -> String {
+    if copies == 1 { "1 copy".to_owned() } else { format!("{copies} copies") }
+}
+
+/// The copies of every secret. A released node reports none.
+async fn copies(client: &Client) -> Result<Vec<SecretCopies>, Failure> {
+    match client.get("/v1/secrets/copies").await {
+        Err(ClientError::Refused(error)) if error.status == StatusCode::NOT_FOUND => Ok(Vec::new()),
+        copies => Ok(copies?),
+    }
+}
+
+/// Waits for the copies of a new value. None if the node does not report them.
+async fn until_copied(client: &Client, name: &str) -> Option<SecretCopies> {
+    let deadline = Instant::now() + COPY_WAIT;
+    loop {
+        let found = copies(client).await.ok()?.into_iter().find(|copies| copies.name == name)?;
+        if found.copies >= found.wanted || Instant::now() >= deadline {
+            return Some(found);
+        }
+        sleep(COPY_POLL).await;
+    }
 }
 
 async fn remove(client: &Client, dir: &StateDir, args: SecretRemoveArgs) -> Result<(), Failure> {
     let name = &args.name;
     let operator = release::operator_key(dir, args.operator_key.as_deref())?;
-    let Some(known) = find(client, name).await?.filter(|known| !known.deleted) else {
+    let has_value = copies(client).await?.iter().any(|copies| copies.name == *name);
+    let Some(known) = find(client, name).await?.filter(|known| !known.deleted || has_value) else {
         return Err(Failure::new(format!("no secret is called {name}")).fix("see `orbweave secret ls`"));
     };
     if !known.used_by.is_empty() && !args.force {
@@ -87,23 +146,54 @@ async fn remove(client: &Client, dir: &StateDir, args: SecretRemoveArgs) -> Resu
 }
 
 async fn list(client: &Client, format: Format) -> Result<(), Failure> {
-    let mut secrets: Vec<SecretView> = client.get(ROUTE).await?;
-    for secret in secrets.iter().filter(|secret| secret.deleted && !secret.used_by.is_empty()) {
-        output::warn(&format!("the secret {} is deleted, and still named by {}", secret.name, users(secret)));
+    let (known, copies) = (client.get::<Vec<SecretView>>(ROUTE).await?, copies(client).await?);
+    let mut secrets = Vec::new();
+    for secret in known {
+        let (name, copies) = (&secret.name, copies.iter().find(|copies| copies.name == secret.name));
+        let revoked = copies.and_then(|copies| copies.revoked);
+        if let Some(key) = revoked {
+            output::warn(&format!(
+                "workloads do not get the secret {name} because the key {} was revoked: `orbweave secret set {name}` \
+                 replaces it, and `orbweave revoke {key} --resign` restores it",
+                key.short()
+            ));
+        } else if secret.deleted {
+            if !secret.used_by.is_empty() {
+                output::warn(&format!("the secret {name} is deleted, and still named by {}", users(&secret)));
+            }
+            continue;
+        }
+        secrets.push(Listed {
+            copies: copies.map(|copies| copies.copies),
+            copies_wanted: copies.map(|copies| copies.wanted),
+            nodes: copies.map(|copies| copies.nodes.clone()).unwrap_or_default(),
+            revoked,
+            secret: SecretView { deleted: false, ..secret },
+        });
     }
-    secrets.retain(|secret| !secret.deleted);
-    let row = |secret: &SecretView| {
-        let age = words::age(output::now_ms().saturating_sub(secret.changed_ms));
-        let here = if secret.here { "yes" } else { "no" }.to_owned();
-        let texts = [
-            secret.name.clone(),
-            secret.version.to_string(),
-            age,
-            secret.set_on.clone(),
-            here,
-            users(secret),
-        ];
-        texts.map(|text| cell(text, None)).into()
+    let row = |listed: &Listed| {
+        let secret = &listed.secret;
+        let copies = match listed.copies.zip(listed.copies_wanted) {
+            Some((copies, wanted)) if copies < wanted => {
+                cell(format!("{copies} of {wanted}"), Some(Paint::Yellow))
+            }
+            Some((copies, _)) => cell(copies.to_string(), None),
+            None => cell("-", None),
+        };
+        let here = match (listed.revoked, secret.here) {
+            (Some(_), _) => "withheld",
+            (None, true) => "yes",
+            (None, false) => "no",
+        };
+        vec![
+            cell(&secret.name, None),
+            cell(secret.version.to_string(), None),
+            cell(words::age(output::now_ms().saturating_sub(secret.changed_ms)), None),
+            cell(&secret.set_on, None),
+            cell(here, None),
+            copies,
+            cell(users(secret), None),
+        ]
     };
     match format {
         Format::Json => output::say_json(&secrets),
@@ -112,7 +202,7 @@ async fn list(client: &Client, format: Format) -> Result<(), Failure> {
             Ok(())
         }
         Format::Text => {
-            let header = ["NAME", "VERSION", "AGE", "SET ON", "ON THIS NODE", "USED BY"];
+            let header = ["NAME", "VERSION", "AGE", "SET ON", "ON THIS NODE", "COPIES", "USED BY"];
             output::say(&table(&header, secrets.iter().map(row).collect()))
         }
     }

@@ -1,38 +1,19 @@
 //! `revoke` and `grant`: whom the mesh trusts, signed with its root keys.
 
-use super::args::{GrantArgs, RevokeArgs};
+mod revoke;
+mod successors;
+
+pub use revoke::{RevokeFlags, revoke};
+
+use super::args::GrantArgs;
 use super::failure::Failure;
-use super::naming::find_node;
 use super::{output, release};
 use orbweave_host::api::Client;
-use orbweave_host::api::types::{NodeView, Status};
+use orbweave_host::api::types::Status;
 use orbweave_host::state_dir::{StateDir, read_key_file};
-use orbweave_model::{Hash, Hlc, PublicKey, Wall};
+use orbweave_model::{Hash, Hlc, Wall};
 use orbweave_state::record::{Record, RecordKind};
 use orbweave_trust::{SecretKey, TrustStatement};
-
-/// A key may do nothing in this mesh any more, for ever.
-pub async fn revoke(client: &Client, dir: &StateDir, args: RevokeArgs) -> Result<(), Failure> {
-    let roots = release::root_keys(dir, &args.root_keys)?;
-    let (key, node) = match args.subject.parse::<PublicKey>() {
-        Ok(key) => {
-            let nodes: Vec<NodeView> = client.get("/v1/nodes").await?;
-            (key, nodes.into_iter().find(|node| PublicKey::from(node.id) == key))
-        }
-        Err(_) => {
-            let node = find_node(client, &args.subject).await?;
-            (node.id.into(), Some(node))
-        }
-    };
-    submit(client, &roots, &TrustStatement::Revoke { key }).await?;
-    output::say(&match node {
-        Some(node) => format!(
-            "Revoked {}: the others drop it and replace what it held. It goes on with what it runs: switch it off\n",
-            node.name
-        ),
-        None => format!("Revoked {}: what it signed holds no more\n", key.short()),
-    })
-}
 
 /// A key has roles in this mesh, until a moment.
 pub async fn grant(client: &Client, dir: &StateDir, args: GrantArgs) -> Result<(), Failure> {
@@ -48,16 +29,17 @@ pub async fn grant(client: &Client, dir: &StateDir, args: GrantArgs) -> Result<(
         (None, None) => return Err(Failure::new("no key is named").fix("give one, or --key-file FILE")),
     };
     let not_after = Wall(output::now_ms()) + args.lasts.0;
+    let roots: Vec<&SecretKey> = roots.iter().collect();
     submit(client, &roots, &TrustStatement::Delegate { key, roles: args.roles, not_after }).await?;
     output::say(&format!("{key} may {} until {not_after} UTC\n", args.roles))
 }
 
-async fn submit(client: &Client, roots: &[SecretKey], statement: &TrustStatement) -> Result<(), Failure> {
+async fn submit(client: &Client, roots: &[&SecretKey], statement: &TrustStatement) -> Result<(), Failure> {
     let status: Status = client.get("/v1/status").await?;
-    let document = statement.sign(status.mesh, &roots.iter().collect::<Vec<_>>());
+    let document = statement.sign(status.mesh, roots);
     let name = Hash::of(&document).to_string();
     let hlc = Hlc { wall: Wall(output::now_ms()), count: 0 };
-    let record = Record::sign(&roots[0], status.mesh, RecordKind::TRUST, &name, hlc, document);
+    let record = Record::sign(roots[0], status.mesh, RecordKind::TRUST, &name, hlc, document);
     client.post_bytes("/v1/records", record.into()).await?;
     Ok(())
 }

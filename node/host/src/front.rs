@@ -33,6 +33,7 @@ pub struct Front {
 /// Serves all ports until the node stops; then requests may finish.
 pub async fn serve_front(handle: NodeHandle, front: Front) {
     let Front { http, https, proxies } = front;
+    first_routes(&handle).await;
     let in_clear = Door { proxies: proxies.clone(), ..Door::default() };
     let in_clear = listener::serve(handle.clone(), http, in_clear, handle.stopped());
     let Some((https, tls)) = https else { return in_clear.await };
@@ -41,6 +42,15 @@ pub async fn serve_front(handle: NodeHandle, front: Front) {
     let renewing = tokio::spawn(tls.follow());
     tokio::join!(in_clear, encrypted);
     renewing.abort();
+}
+
+/// Waits for the route table that the node builds from its disk. The empty table before it would yield 404.
+async fn first_routes(handle: &NodeHandle) {
+    let mut versions = handle.route_changes();
+    tokio::select! {
+        _ = versions.wait_for(|version| *version > 0) => {}
+        () = handle.stopped() => {}
+    }
 }
 
 /// Serves a stream of kind `Http` or `Invoke` that a peer opened.
@@ -62,6 +72,7 @@ pub async fn call(
     wave_args: &str,
     deadline: Duration,
 ) -> Result<(String, NodeId), CallFailure> {
+    first_routes(handle).await;
     let args = Values::Wave(wave_args.to_owned());
     let Called { result, node } = invoke::call(handle, workload, function, &args, deadline).await?;
     match result {

@@ -58,7 +58,8 @@ pub(super) async fn attempts<M: Mesh>(
     allowed: Duration,
 ) -> Result<Called, CallFailure> {
     let routes = mesh.routes();
-    let entry = routes.workload(workload).ok_or_else(|| CallFailure::NoSuchWorkload(workload.clone()))?;
+    let unknown = || routes.incomplete().unwrap_or_else(|| CallFailure::NoSuchWorkload(workload.clone()));
+    let entry = routes.workload(workload).ok_or_else(unknown)?;
     let deadline = Instant::now() + allowed;
     let mut tried = Tried::default();
     let mut last = CallFailure::NoReplica(workload.clone());

@@ -96,6 +96,9 @@ async fn handle<M: Mesh>(mesh: &M, request: Request<IngressBody>) -> Result<Answ
     let host = parts.headers.get(HOST).and_then(|h| h.to_str().ok()).map(str::to_owned);
     let routes = mesh.routes();
     let Some(entry) = routes.find(host.as_deref(), parts.uri.path()) else {
+        if let Some(failure) = routes.incomplete() {
+            return Err(GaveUp { failure, attempts: 0 }.into());
+        }
         return Err(Refused::Client(
             StatusCode::NOT_FOUND,
             no_such_service(host.as_deref(), parts.uri.path()),

@@ -2,6 +2,7 @@
 //!
 //! The driver makes a new table whenever the view changes; readers hold a snapshot.
 
+use crate::failure::CallFailure;
 use orbweave_model::{NodeId, WorkloadName};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -72,6 +73,7 @@ impl RouteEntry {
 pub struct RouteTable {
     entries: Vec<Arc<RouteEntry>>,
     down: BTreeSet<NodeId>,
+    is_incomplete: bool,
 }
 
 impl RouteTable {
@@ -88,13 +90,26 @@ impl RouteTable {
             })
             .collect();
         entries.sort_by(|a, b| a.name.cmp(&b.name));
-        Self { entries, down: BTreeSet::new() }
+        Self { entries, ..Self::default() }
     }
 
     /// The same, with the nodes that are held for dead.
     #[must_use]
     pub fn with_down(self, down: BTreeSet<NodeId>) -> Self {
         Self { down, ..self }
+    }
+
+    /// The same table, marked by whether the node has learned the mesh's workloads since it started.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_caught_up(self, has_caught_up: bool) -> Self {
+        Self { is_incomplete: !has_caught_up, ..self }
+    }
+
+    /// The failure for a workload or route that is not in the table, if it may exist nonetheless.
+    pub(crate) fn incomplete(&self) -> Option<CallFailure> {
+        let why = "this node has just started and does not know all workloads yet";
+        self.is_incomplete.then(|| CallFailure::NoCapacity(why.to_owned()))
     }
 
     /// Whether this node is held for dead. One that merely drains is not: it finishes

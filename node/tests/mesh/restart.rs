@@ -1,6 +1,6 @@
 //! Nodes that lose the others go on with what they hold.
 
-use crate::support::{Mesh, manifest, now_ms, secs, turn};
+use crate::support::{Mesh, manifest, now_ms, secs, turn, web};
 use orbweave_model::Wall;
 use orbweave_node::state_dir::KeyFile;
 use orbweave_trust::Certificate;
@@ -83,4 +83,38 @@ async fn a_restart_without_flags_is_the_same_node_at_the_same_place() {
     std::fs::write(node.dir.settings(), "mdns: false\nports: 9000\n").unwrap();
     let said = node.run(&["up", "-d"]).await.failed();
     assert!(said.contains("node.yaml:2:1: unknown field `ports`; did you mean `port`?"), "{said}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_joins_or_restarts_never_answers_404_for_a_deployed_service() {
+    let _turn = turn().await;
+    let mut mesh = Mesh::prepare(&[("n1", &[]), ("n2", &[])]);
+    mesh.found().await;
+    let ticket = mesh.ticket(1, secs(600)).await;
+    let [n1, n2] = &mut mesh.nodes[..] else { unreachable!() };
+    for round in 0..4 {
+        // The node misses this deployment, and has the first one on its disk after its first start.
+        let host = format!("web{round}.mesh");
+        n1.deploy(&manifest(&format!("web{round}"), "hello-http", &format!("route: {{ host: {host} }}\n")))
+            .await;
+        let join = ["join", &ticket, "--name", "n2"];
+        n2.spawn(if round == 0 { &join } else { &["up"] });
+        let poll = async |host: &str| {
+            let deadline = std::time::Instant::now() + secs(90);
+            loop {
+                match web(n2.ingress(), host, "/", "").await.map(|answer| answer.status.as_u16()) {
+                    Ok(200) => return,
+                    Ok(status) => assert_eq!(status, 503, "{host} in round {round}"),
+                    Err(_) => tokio::time::sleep(std::time::Duration::from_millis(1)).await,
+                }
+                assert!(std::time::Instant::now() < deadline, "{host} is not served");
+            }
+        };
+        tokio::join!(poll("web0.mesh"), poll(&host));
+        crate::support::until("an unknown host gets 404", secs(30), async || {
+            (web(n2.ingress(), "nothing.mesh", "/", "").await.ok()?.status == 404).then_some(())
+        })
+        .await;
+        n2.kill();
+    }
 }

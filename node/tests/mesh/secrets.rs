@@ -1,6 +1,6 @@
 //! Secrets reach the nodes that may run their workloads, and stand nowhere in clear.
 
-use crate::support::{Mesh, Node, PASSWORD, Said, Server, manifest, secs, turn, until, web};
+use crate::support::{Fleet, Mesh, Node, PASSWORD, Said, Server, manifest, secs, turn, until, web};
 use serde_json::{Value, json};
 use std::io::{Read, Write};
 use std::path::Path;
@@ -52,7 +52,6 @@ async fn a_secret_crosses_zones_rotates_and_reaches_later_nodes_without_its_orig
     reads(worker, FIRST).await;
     origin.set_secret("token", SECOND).await;
     reads(worker, SECOND).await;
-    assert_eq!(sealed(other), 0);
 
     // The guest logs what it is asked for.
     web(worker.ingress(), "shop.mesh", &format!("/{SECOND}"), "").await.unwrap();
@@ -72,6 +71,7 @@ async fn a_secret_crosses_zones_rotates_and_reaches_later_nodes_without_its_orig
     [&mut *origin, other, worker].into_iter().for_each(Node::kill);
     worker.up().await;
     reads(worker, SECOND).await;
+    std::fs::remove_dir_all(other.dir.sealed()).unwrap();
     other.flags.push("--label=role=worker".to_owned());
     other.up().await;
     until("a node that qualifies now has it", secs(90), async || (sealed(other) == 1).then_some(())).await;
@@ -88,9 +88,13 @@ async fn a_secret_crosses_zones_rotates_and_reaches_later_nodes_without_its_orig
 async fn the_worker_of_a_job_gets_its_login_and_writes_it_to_no_disk() {
     let Some(redis) = Server::redis() else { return };
     let _turn = turn().await;
-    let mesh =
-        Mesh::start(&[("n1", &[]), ("n2", &["--label=role=worker", "--allow-network=127.0.0.0/8"])]).await;
+    let worker: &[&str] = &["--label=role=worker", "--allow-network=127.0.0.0/8"];
+    let mut mesh = Mesh::start(&[("n1", &[]), ("n2", &[]), ("n3", &[])]).await;
+    // The three copies exist before the worker joins.
     mesh.nodes[0].set_secret("login", PASSWORD).await;
+    mesh.nodes.push(Node::new(mesh.root.path(), "worker", worker));
+    mesh.join(3).await;
+    mesh.all_see_all(secs(60)).await;
     let program = concat!(env!("CARGO_MANIFEST_DIR"), "/wasm/tests/guests/built/try-stores.wasm");
     let store = json!({ "redis": format!("redis://127.0.0.1:{}", redis.port), "secret": "login" });
     let job = json!({
@@ -98,7 +102,7 @@ async fn the_worker_of_a_job_gets_its_login_and_writes_it_to_no_disk() {
         "uses": { "keyvalue": { "default": store } },
     });
     assert_eq!(run_job(&mesh, job).await.ok(), "2");
-    assert_eq!(sealed(&mesh.nodes[1]), 0);
+    assert_eq!(sealed(&mesh.nodes[3]), 0);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -124,4 +128,50 @@ async fn a_program_in_python_logs_in_with_a_token_that_it_never_sees() {
     let said = run_job(&mesh, json!({ "component": built.join("python-outside.wasm"), "uses": uses })).await;
     assert!(said.err.contains("WARN python: Bearer ~secret~token~"), "{}", said.err);
     assert_eq!(said.ok(), "http: 200\ntcp: 401\n");
+}
+
+/// Waits until exactly these nodes have the secret, by their disks and by the listing.
+async fn until_held_by(fleet: &Fleet, names: &[&str]) {
+    until(&format!("copies on {names:?}"), secs(90), async || {
+        let listed: Value = fleet.any().run(&["secret", "ls", "-o", "json"]).await.json();
+        let on_disk = names.iter().all(|name| sealed(&fleet[name]) == 1);
+        (on_disk && listed[0]["nodes"] == json!(names) && listed[0]["copies"] == names.len()).then_some(())
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_unused_secret_keeps_three_copies_through_growth_a_drain_a_revocation_and_the_loss_of_its_zone() {
+    let _turn = turn().await;
+    let (north, south): (&[&str], &[&str]) = (&["--zone=north"], &["--zone=south"]);
+    let mut fleet = Fleet::found("a", north).await;
+    let file = fleet.mesh.root.path().join("value");
+    let set = async |fleet: &Fleet, value: &str| {
+        std::fs::write(&file, value).unwrap();
+        let said = fleet.any().run(&["secret", "set", "token", "--file", file.to_str().unwrap()]).await.ok();
+        std::fs::remove_file(&file).unwrap();
+        said
+    };
+    assert!(set(&fleet, FIRST).await.contains("1 copy on a"));
+    fleet.join("b", north).await;
+    fleet.join("c", south).await;
+    until_held_by(&fleet, &["a", "b", "c"]).await;
+    assert!(set(&fleet, SECOND).await.contains("3 copies on a, b, c"));
+
+    fleet.join("d", south).await;
+    fleet.drain("a", &[]).await.ok();
+    assert_eq!(sealed(&fleet["d"]), 1, "`drain --wait` waits for the copy");
+    fleet.destroy("a");
+    fleet.join("e", south).await;
+    fleet.destroy("b");
+    until_held_by(&fleet, &["c", "d", "e"]).await;
+    fleet.join("f", &["--zone=south", "--label=role=worker"]).await;
+    fleet["c"].run(&["revoke", "d"]).await.ok();
+    until_held_by(&fleet, &["c", "e", "f"]).await;
+    assert_not_in_clear(fleet.mesh.root.path());
+
+    let spec =
+        "uses: { secrets: [token] }\nplacement: { requires: [role=worker] }\nroute: { host: shop.mesh }\n";
+    fleet["c"].deploy(&manifest("shop", "read-config", spec)).await;
+    reads(&fleet["c"], SECOND).await;
 }

@@ -21,7 +21,7 @@ async fn a_key_operates_once_it_was_granted_and_until_it_is_revoked() {
     scale("2").await.ok();
 
     let said = node.run(&["revoke", key]).await.ok();
-    assert!(said.contains("what it signed holds no more"), "{said}");
+    assert!(said.contains("its signatures are no longer valid"), "{said}");
     scale("3").await.failed();
     assert!(node.run(&["revoke", "nobody"]).await.failed().contains("no node is called"));
 }

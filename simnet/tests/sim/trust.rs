@@ -2,7 +2,10 @@
 
 use crate::{running, secs, unbroken};
 use orbweave_core::Input;
-use orbweave_model::InstanceId;
+use orbweave_core::exclusive::Exclusive;
+use orbweave_core::register::StoreVoters;
+use orbweave_core::workload::{WorkloadOptions, WorkloadSpec};
+use orbweave_model::{InstanceId, Wall};
 use orbweave_simnet::{Cluster, ExecutorModel, Faults, HostOptions, check};
 use std::collections::BTreeSet;
 
@@ -152,4 +155,62 @@ fn an_update_whose_publisher_is_revoked_in_the_middle_of_it_never_runs() {
     cluster.run(secs(20));
     assert_eq!(instances(&cluster), before);
     unbroken(&cluster);
+}
+
+#[test]
+fn a_workload_fails_over_after_its_release_expired() {
+    let mut cluster = Cluster::of(3, 4, Faults::default());
+    cluster.expect(secs(30), check::members_agree);
+    let mut spec = cluster.spec("app", 1);
+    spec.release = cluster.world.release("app", 1, Wall(0), cluster.wall() + secs(60));
+    cluster.submit(0, "app", &spec);
+    cluster.expect(secs(30), |c| check::placed(c, "app", 1));
+    cluster.run(secs(90));
+    let holder = cluster.up().find(|(_, host)| !host.instances.is_empty()).unwrap().0;
+    cluster.kill(holder);
+    cluster.expect(secs(60), |c| check::placed(c, "app", 1));
+    unbroken(&cluster);
+}
+
+#[test]
+fn a_revoked_operators_workload_stays_listed_through_restarts_and_runs_nothing() {
+    let mut cluster = running(3, 2, 1, Faults::default());
+    cluster.kill(2);
+    cluster.run(secs(1));
+    let revocation = cluster.world.revocation(cluster.world.operator.public(), cluster.wall());
+    cluster.submit_record(0, revocation);
+    cluster.run(secs(20));
+    cluster.restart(0, secs(1));
+    cluster.start(2);
+    cluster.run(secs(60));
+    for host in &cluster.hosts {
+        assert!(host.up().unwrap().stop_reason(&"app".parse().unwrap()).is_some(), "{}", host.name);
+        assert!(host.instances.is_empty(), "{}", host.name);
+    }
+}
+
+#[test]
+fn a_name_deployed_by_two_namespaces_during_a_partition_ends_with_one_namespace_and_its_own_store() {
+    let mut cluster = Cluster::of(4, 3, Faults::default());
+    cluster.expect(secs(30), check::members_agree);
+    cluster.partition(&[0, 1]);
+    let mut deployed = Vec::new();
+    for (host, namespace) in [(0, "a"), (2, "b")] {
+        cluster.run(secs(5));
+        let spec = WorkloadSpec { namespace: namespace.parse().ok(), ..cluster.spec("api", 1) };
+        let voters = Exclusive { voters: vec![cluster.hosts[host].id], lease_ms: 2_000, next: None };
+        let mut options = WorkloadOptions::default();
+        options.stores = Some(StoreVoters { voters, since: cluster.wall() });
+        cluster.submit_with(host, "api", &spec, &options);
+        deployed.push((spec.namespace, cluster.wall()));
+    }
+    cluster.run(secs(5));
+    cluster.heal();
+    cluster.run(secs(120));
+    for host in &cluster.hosts {
+        let body = host.up().unwrap().spec_of(&"api".parse().unwrap()).unwrap();
+        // A store's keys are qualified by `since`.
+        let since = WorkloadOptions::decode(&body).unwrap().stores.unwrap().since;
+        assert_eq!((WorkloadSpec::decode(&body).unwrap().namespace, since), deployed[1], "{}", host.name);
+    }
 }

@@ -128,19 +128,11 @@ fn is_planted(_: &Case<'_>) -> Option<Verdict> {
 }
 
 fn release_is_refused(case: &Case<'_>) -> Option<Verdict> {
-    let (name, catalogue) = (&case.offer.workload, case.view.catalogue);
-    let Some(wanted) = case.agent.wanted(catalogue, name, case.offer.slot) else {
+    let Some(wanted) = case.agent.wanted(case.view.catalogue, &case.offer.workload, case.offer.slot) else {
         return Some(Verdict::Unknown);
     };
-    match wanted.release {
-        Err(why) => Some(Verdict::Release(why.chars().take(REFUSAL_CHARS_MAX).collect())),
-        // It held when it was first heard of. A node that held a slot of the workload before may go on with it.
-        Ok(release) => {
-            let has_expired = release.statement().expires <= case.ctx.wall();
-            (has_expired && !catalogue.holds_claim(case.ctx, name))
-                .then(|| Verdict::Release("it has expired: sign it again".to_owned()))
-        }
-    }
+    let why = wanted.release.as_ref().err()?;
+    Some(Verdict::Release(why.chars().take(REFUSAL_CHARS_MAX).collect()))
 }
 
 fn place_does_not_fit(case: &Case<'_>) -> Option<Verdict> {

@@ -94,6 +94,9 @@ impl Agent {
             return Some("the workload is deleted".to_owned());
         }
         if slot >= desired.spec.replicas {
+            if let Some(key) = desired.revoked {
+                return Some(format!("the key {} was revoked", key.short()));
+            }
             return Some("the workload was scaled down".to_owned());
         }
         if let Some(why) = view.catalogue.uncovered_in_words(name, slot)

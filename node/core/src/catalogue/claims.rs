@@ -43,11 +43,6 @@ impl Catalogue {
         }
     }
 
-    /// Whether the store says that this node held part of a workload.
-    pub fn holds_claim(&self, ctx: &Context, name: &WorkloadName) -> bool {
-        self.claims.get(name).and_then(|c| c.get(&ctx.me)).is_some_and(|c| !c.is_empty())
-    }
-
     /// The highest epoch of any claim on a slot, of holders dead or alive.
     pub fn epoch_seen(&self, name: &WorkloadName, slot: u32) -> u64 {
         let claims = self.claims.get(name).into_iter().flatten();

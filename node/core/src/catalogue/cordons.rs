@@ -15,6 +15,11 @@ impl Catalogue {
         self.cordons.get(&node).map_or(Service::Open, |(cordon, _)| cordon.service)
     }
 
+    /// Whether a node was drained with its copies of data kept in place.
+    pub fn keeps_data(&self, node: NodeId) -> bool {
+        self.keeping_data.contains(&node)
+    }
+
     /// What was said of it last, and when. `None` if never anything was.
     pub fn cordon(&self, node: NodeId) -> Option<(Cordon, Wall)> {
         self.cordons.get(&node).copied()
@@ -27,12 +32,17 @@ impl Catalogue {
             .store
             .rivals(RecordKind::CORDON, &key)
             .filter(|r| view.authority.was_entrusted(&r.id().author, Roles::OPERATE))
-            .filter_map(|r| Some((Cordon::decode(r.body()).ok()?, r.hlc(), r.id().author)))
-            .max_by_key(|(cordon, hlc, author)| (cordon.generation, *hlc, *author))
-            .map(|(cordon, hlc, _)| (cordon, hlc.wall));
+            .filter_map(|r| Some((Cordon::decode(r.body()).ok()?, r)))
+            .max_by_key(|(cordon, r)| (cordon.generation, r.hlc(), r.id().author));
+        if best.is_some_and(|(cordon, r)| cordon.service == Service::Drained && Cordon::keeps_data(r.body()))
+        {
+            self.keeping_data.insert(node);
+        } else {
+            self.keeping_data.remove(&node);
+        }
         let before = self.service(node);
         match best {
-            Some(said) => drop(self.cordons.insert(node, said)),
+            Some((cordon, record)) => drop(self.cordons.insert(node, (cordon, record.hlc().wall))),
             None => drop(self.cordons.remove(&node)),
         }
         let after = self.service(node);

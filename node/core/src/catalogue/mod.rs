@@ -4,6 +4,7 @@
 mod claims;
 mod cordons;
 mod quotas;
+mod revoked;
 mod topics;
 pub(crate) mod view;
 mod workloads;
@@ -14,8 +15,9 @@ pub(crate) use workloads::{Desired, need};
 use crate::claim::Claim;
 use crate::cordon::Cordon;
 use crate::quota::Quota;
-use orbweave_model::{Namespace, NodeId, Wall, WorkloadName};
+use orbweave_model::{Mono, Namespace, NodeId, Wall, WorkloadName};
 use orbweave_scheduler::contract::Contract;
+use orbweave_state::record::Record;
 use orbweave_trust::RollbackGuard;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -41,9 +43,25 @@ pub(crate) struct Catalogue {
     claimed_by: BTreeMap<NodeId, Vec<WorkloadName>>,
     /// What operators said of nodes, and when.
     cordons: BTreeMap<NodeId, (Cordon, Wall)>,
+    /// Drained nodes whose copies of data stay in place.
+    keeping_data: BTreeSet<NodeId>,
+    /// Winning records whose author lost its rights before anybody signed a successor.
+    orphans: BTreeMap<WorkloadName, Record>,
+    /// Whether workloads may be missing because the node has just started.
+    pub catch_up: CatchUp,
     /// What namespaces may have, and when that was said.
     quotas: BTreeMap<Namespace, (Quota, Wall)>,
     changes: Changes,
+}
+
+/// The wait for the first reconciliation after a start.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum CatchUp {
+    /// The node has joined and knows nothing of the mesh yet.
+    Pending,
+    /// The node has restarted. If no peer responds by this time, the records on its disk count as complete.
+    Until(Mono),
+    Done,
 }
 
 /// What others have to look at after records changed something.
@@ -80,6 +98,9 @@ impl Catalogue {
             claims: BTreeMap::new(),
             claimed_by: BTreeMap::new(),
             cordons: BTreeMap::new(),
+            keeping_data: BTreeSet::new(),
+            orphans: BTreeMap::new(),
+            catch_up: CatchUp::Done,
             quotas: BTreeMap::new(),
             changes: Changes::default(),
         }

@@ -6,15 +6,20 @@ use crate::claim::{Claim, ClaimRange};
 use crate::context::Context;
 use crate::cordon::{Cordon, Service};
 use crate::quota::Quota;
+use crate::records::View as Rights;
 use crate::testing::{BEGIN, Names, Papers};
-use crate::workload::WorkloadSpec;
-use orbweave_model::{Hlc, NodeId, Resources, Wall, WorkloadName};
+use crate::workload::{Rollout, WorkloadSpec};
+use crate::zones::Zones;
+use orbweave_golden::pinned;
+use orbweave_model::{Hlc, NodeId, PublicKey, Resources, Wall, WorkloadName};
 use orbweave_scheduler::policy::Policy;
 use orbweave_scheduler::quota::Bounds;
 use orbweave_scheduler::rivals::Phase;
+use orbweave_state::membership::Timing;
 use orbweave_state::record::{Record, RecordKind};
 use orbweave_state::store::Store;
-use orbweave_trust::{RollbackGuard, SecretKey};
+use orbweave_trust::{Release, Roles, RollbackGuard, SecretKey, TrustStatement};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -61,6 +66,14 @@ impl Bench {
         let release = self.papers.release("program", BEGIN.wall);
         let need = Resources { instances: 1, ..Resources::default() };
         WorkloadSpec { deleted: false, replicas, release, need, ..WorkloadSpec::deletion(generation) }
+    }
+
+    /// Applies a revocation that was signed in this second, as `Node::evict` does.
+    fn revoke(&mut self, key: PublicKey, second: u64) {
+        self.papers.revoke(key);
+        self.catalogue.adopt_orphans(&self.papers.authority, || BEGIN.wall + Duration::from_secs(second));
+        self.store.bar(key);
+        self.act(|catalogue, ctx, view| catalogue.review_workload(ctx, view, &workload("shop")));
     }
 
     fn replicas(&self, name: &str) -> Option<u32> {
@@ -175,4 +188,93 @@ fn claims_are_known_by_workload_and_by_holder_until_they_are_given_up() {
     assert_eq!(take(claim(4)), (3, 4, 1));
     assert_eq!(take(claim(5)), (3, 5, 1));
     assert_eq!(take(Claim::default()), (0, 0, 0));
+}
+
+#[test]
+fn a_revoked_operators_workload_is_stopped_until_a_valid_key_deploys_it() {
+    let mut bench = Bench::new();
+    let (stays, leaves) = (bench.papers.operator.clone(), bench.papers.second_operator.clone());
+    bench.specify(&stays, 1, "shop", &bench.spec(1, 1));
+    bench.specify(&leaves, 2, "shop", &bench.spec(u64::MAX, 2));
+    bench.revoke(leaves.public(), 3);
+    let stopped = bench.catalogue.workloads()[&workload("shop")].clone();
+    assert_eq!((stopped.slots(), stopped.revoked), (0, Some(leaves.public())));
+    assert_eq!(stopped.spec.before_stop().map(|spec| spec.replicas), Some(2));
+    assert_eq!(bench.catalogue.components().len(), 1);
+    bench.specify(&stays, 4, "shop", &bench.spec(stopped.spec.generation + 1, 3));
+    assert_eq!(bench.replicas("shop"), Some(3));
+}
+
+#[test]
+fn a_backdated_record_that_arrived_after_its_revocation_was_signed_has_no_lasting_effect() {
+    let mut bench = Bench::new();
+    let (stays, leaves) = (bench.papers.operator.clone(), bench.papers.second_operator.clone());
+    bench.specify(&stays, 1, "shop", &bench.spec(1, 1));
+    bench.ctx.now.wall = BEGIN.wall + Duration::from_secs(10);
+    bench.specify(&leaves, 2, "shop", &WorkloadSpec::deletion(2));
+    bench.revoke(leaves.public(), 5);
+    assert_eq!(bench.replicas("shop"), Some(1));
+}
+
+#[test]
+fn a_revoked_release_does_not_roll_back() {
+    let mut bench = Bench::new();
+    let (operator, leaves) = (bench.papers.operator.clone(), SecretKey::from_bytes([9; 32]));
+    delegate(&mut bench, &leaves, Roles::PUBLISH, 100);
+    let before = bench.spec(1, 1);
+    let mut statement = Release::read(&before.release, &*bench.ctx.check).unwrap();
+    statement.publisher = leaves.public();
+    let previous = Some(before.revision());
+    let rollout =
+        Rollout { max_unavailable: 1, settle_ms: 0, paused: false, previous, attempt: None, proven: None };
+    let spec = WorkloadSpec { release: statement.sign(&leaves), rollout: Some(rollout), ..bench.spec(2, 1) };
+    bench.specify(&operator, 1, "shop", &spec);
+    let releases = |bench: &Bench| bench.catalogue.workloads()[&workload("shop")].releases().count();
+    assert_eq!(releases(&bench), 2);
+    bench.revoke(leaves.public(), 2);
+    assert_eq!(releases(&bench), 0);
+}
+
+fn delegate(bench: &mut Bench, key: &SecretKey, roles: Roles, seconds: u64) {
+    let not_after = BEGIN.wall + Duration::from_secs(seconds);
+    let root = SecretKey::from_bytes([201; 32]);
+    let document =
+        TrustStatement::Delegate { key: key.public(), roles, not_after }.sign(bench.papers.mesh, &[&root]);
+    bench.papers.authority.apply(&document, &*bench.ctx.check).unwrap();
+}
+
+#[test]
+fn an_expired_delegation_covers_older_records_from_peers_but_no_submission() {
+    let mut bench = Bench::new();
+    let key = SecretKey::from_bytes([9; 32]);
+    delegate(&mut bench, &key, Roles::OPERATE, 100);
+    bench.ctx.now.wall = BEGIN.wall + Duration::from_secs(200);
+    let (nodes, zones) = (BTreeMap::new(), Zones::new(Timing::default()));
+    let rights = Rights { authority: &bench.papers.authority, nodes: &nodes, zones: &zones };
+    let accepts = |second| {
+        let hlc = Hlc { wall: BEGIN.wall + Duration::from_secs(second), count: 0 };
+        let bytes = Record::sign(
+            &key,
+            bench.papers.mesh,
+            RecordKind::WORKLOAD,
+            "shop",
+            hlc,
+            bench.spec(1, 1).encode(),
+        );
+        let record = Record::open(&bytes, bench.papers.mesh, &*bench.ctx.check).unwrap();
+        (
+            rights.authorise(&bench.ctx, &record).is_ok(),
+            rights.authorise_submission(&bench.ctx, &record).is_ok(),
+        )
+    };
+    assert_eq!((accepts(50), accepts(150)), ((true, false), (false, false)));
+}
+
+#[test]
+fn the_stop_marker_keeps_its_encoding_and_is_no_release() {
+    let bench = Bench::new();
+    let spec = bench.spec(1, 2);
+    let release = pinned!("stop-marker", &spec.stopped_by(PublicKey([4; 32])).release);
+    assert!(Release::read(&release, &*bench.ctx.check).is_err());
+    assert_eq!(WorkloadSpec { release, ..bench.spec(1, 0) }.before_stop(), Some(spec));
 }

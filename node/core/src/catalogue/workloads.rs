@@ -1,6 +1,7 @@
 //! Which specification of a workload holds, among rival ones, and what follows from it.
 
 use super::Catalogue;
+use super::revoked::{StopMarker, orphaned, stop_reason};
 use super::view::View;
 use crate::context::Context;
 use crate::event::{Event, EventKind};
@@ -9,15 +10,15 @@ use crate::messaging::Topics;
 use crate::protocol::body::WorkloadBody;
 use crate::protocol::register::StoreVoters;
 use crate::workload::{PartOf, WorkloadSpec, per_replica};
-use orbweave_model::uses::Uses;
-use orbweave_model::{Hash, Hlc, Resources, WorkloadName};
+use orbweave_model::uses::{SharedName, Uses};
+use orbweave_model::{Hash, Hlc, Namespace, PublicKey, Resources, Wall, WorkloadName};
 use orbweave_scheduler::candidate::Need;
 use orbweave_scheduler::contract::Contract;
 use orbweave_scheduler::lots;
 use orbweave_scheduler::quota::Covered;
 use orbweave_scheduler::rivals::Reconcile;
-use orbweave_state::record::RecordKind;
-use orbweave_trust::{Release, Roles, RollbackGuard};
+use orbweave_state::record::{Record, RecordKind};
+use orbweave_trust::{Release, ReleaseError, Roles, RollbackGuard};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -42,6 +43,14 @@ pub(crate) struct Desired {
     pub drops_stores: bool,
     /// Whether their voters are to be in different zones.
     pub across_zones: bool,
+    /// The record of the specification.
+    pub record: Record,
+    /// When this node first accepted that record.
+    pub received: Wall,
+    /// The key whose revocation stopped the workload. `release` has the reason as text.
+    pub revoked: Option<PublicKey>,
+    /// The component of a stopped workload.
+    retained: Option<Hash>,
 }
 
 /// The revision before, and this node's verdict on its release.
@@ -73,6 +82,20 @@ impl Desired {
     /// Whether one of them is of this component.
     pub fn is_of(&self, component: Hash) -> bool {
         self.releases().any(|release| release.statement().blake3 == component)
+    }
+
+    /// The namespace that owns the name: that of a live workload, or of a deleted one whose data is kept. The
+    /// deletions of released CLIs name no namespace, and leave the name free.
+    pub fn owner(&self) -> Option<Namespace> {
+        if !self.spec.deleted {
+            return Some(self.spec.namespace());
+        }
+        self.spec.namespace.clone().filter(|_| self.has_data())
+    }
+
+    /// Whether the mesh keeps stores for it, or the data of exclusive work, which is never deleted.
+    pub fn has_data(&self) -> bool {
+        self.spec.exclusive.is_some() || (self.stores.is_some() && !self.drops_stores)
     }
 
     pub fn is_on_each_node(&self) -> bool {
@@ -124,7 +147,8 @@ impl Catalogue {
     /// The components of all workloads.
     pub fn components(&self) -> BTreeSet<Hash> {
         let releases = self.desired.values().flat_map(Desired::releases);
-        releases.map(|release| release.statement().blake3).collect()
+        let retained = self.desired.values().filter_map(|desired| desired.retained);
+        releases.map(|release| release.statement().blake3).chain(retained).collect()
     }
 
     /// What one replica of a workload takes, as far as this node knows. That is by the newest revision, also
@@ -137,19 +161,24 @@ impl Catalogue {
     /// Chooses among rival specifications: the highest generation, then HLC, then author.
     pub fn review_workload(&mut self, ctx: &mut Context, view: &View<'_>, name: &WorkloadName) {
         let wall = ctx.wall();
-        let best = view
+        let valid = view
             .store
             .rivals(RecordKind::WORKLOAD, name.as_str())
             .filter(|r| view.authority.was_entrusted(&r.id().author, Roles::OPERATE))
-            .filter_map(|r| Some((WorkloadBody::of(r).ok()?, r.hlc(), r.id().author)))
-            .max_by_key(|(body, hlc, author)| (body.spec.generation, *hlc, *author));
+            .filter_map(|r| Some((WorkloadBody::of(r).ok()?, r)))
+            .max_by_key(|(body, r)| (body.spec.generation, r.hlc(), r.id().author));
+        let newest = valid.as_ref().map(|(body, record)| (body.spec.generation, *record));
+        let best = match self.current_orphan(ctx, view.authority, name, newest) {
+            Some(orphan) => WorkloadBody::of(&orphan).ok().map(|body| (body, orphan)),
+            None => valid.map(|(body, record)| (body, record.clone())),
+        };
         self.changes.touched.insert(name.clone());
         // What it kept apart from need not keep away from it any more.
         let apart = self.desired.get(name).map(|before| before.spec.policy().apart_from.clone());
         self.changes.touched.extend(apart.into_iter().flatten());
         let namespace = self.desired.get(name).map(|before| before.spec.namespace());
         self.note_part(name, best.as_ref().and_then(|(body, ..)| body.spec.part_of.as_ref()));
-        let Some((body, hlc, _)) = best else {
+        let Some((body, record)) = best else {
             self.desired.remove(name);
             self.changes.forgotten.insert(name.clone());
             namespace.into_iter().for_each(|namespace| self.cover_others(ctx, view, &namespace));
@@ -160,28 +189,42 @@ impl Catalogue {
             self.changes.components = true;
             return;
         };
-        let spec = body.spec.clone();
+        let (hlc, is_orphan) = (record.hlc(), self.is_orphan(name));
+        let spec =
+            if is_orphan { orphaned(&body.spec, record.id().author).into() } else { body.spec.clone() };
         let known = self.desired.get(name);
-        let before = known.map(|d| (d.spec.generation, d.hlc));
-        let release = if spec.deleted {
-            Err("the workload is deleted".to_owned())
-        } else if known.is_some_and(|d| d.release.is_ok() && d.spec.release == spec.release)
-            || self.holds_claim(ctx, name)
-        {
-            // Admitted before: its expiry since then does not count, a revocation does.
-            Release::verify_for_resume(&spec.release, view.authority, &self.guard, wall, &*ctx.check)
-                .map_err(|e| e.to_string())
-        } else {
-            Release::verify(&spec.release, view.authority, &self.guard, wall, &*ctx.check)
-                .map_err(|e| e.to_string())
+        let before = known.map(|d| (d.spec.generation, d.hlc, d.revoked));
+        let received = known.filter(|d| d.record.digest() == record.digest()).map_or(wall, |d| d.received);
+        // The node that took the submission checked the expiry. From then on only a revocation stops a release.
+        let verify = |release: &[u8], guard: &RollbackGuard| {
+            Release::verify_for_resume(release, view.authority, guard, wall, &*ctx.check)
         };
-        let release = release.map(|release| body.share(release));
+        let marker = StopMarker::of(&spec);
+        let (release, revoked) = match &marker {
+            _ if spec.deleted => (Err("the workload is deleted".to_owned()), None),
+            Some(marker) => (Err(marker.reason()), Some(marker.revoked)),
+            None => match verify(&spec.release, &self.guard) {
+                Ok(release) => (Ok(body.share(release)), None),
+                Err(ReleaseError::Revoked { publisher, .. }) => {
+                    (Err(stop_reason(publisher)), Some(publisher))
+                }
+                Err(error) => (Err(error.to_string()), None),
+            },
+        };
+        // A revocation stops a workload: it does not roll it back.
+        let previous = spec.rollout.as_ref().and_then(|rollout| rollout.previous.as_ref());
+        let previous = previous.filter(|_| revoked.is_none()).map(|previous| {
+            // The operator states that it ran before, so its lower sequence is no rollback.
+            let release = verify(&previous.release, &RollbackGuard::new());
+            Previous { run_key: previous.run_key(), release: release.map_err(|e| e.to_string()) }
+        });
         if let Some(noted) = release.as_ref().ok().and_then(|release| self.guard.note(release)) {
             ctx.write(noted.into());
         }
         let (deleted, generation, replicas) = (spec.deleted, spec.generation, spec.replicas);
         let refusal = release.as_ref().err().filter(|_| !deleted).cloned();
-        if release.is_err() && !deleted {
+        // An orphan's author may get a new delegation, if a root was revoked.
+        if is_orphan || (release.is_err() && !deleted && revoked.is_none()) {
             self.refused.insert(name.clone());
         } else {
             self.refused.remove(name);
@@ -189,20 +232,8 @@ impl Catalogue {
         self.note_rules(name, Some(&spec));
         self.note_contract(name, Some(&spec));
         self.touch_conflicts_of(name);
-        let previous = spec.rollout.as_ref().and_then(|rollout| rollout.previous.as_ref());
-        // It ran before by the word of whoever signed this: that it is older is no rollback.
-        // It must be good when it is first heard of, as any release.
-        let guard = RollbackGuard::new();
-        let judged = self.desired.get(name).and_then(|d| d.previous.as_ref());
-        let previous = previous.map(|previous| {
-            let run_key = previous.run_key();
-            let was_good = judged.is_some_and(|judged| judged.run_key == run_key && judged.release.is_ok());
-            let resumes = was_good || self.holds_claim(ctx, name);
-            let verify = if resumes { Release::verify_for_resume } else { Release::verify };
-            let release = verify(&previous.release, view.authority, &guard, wall, &*ctx.check);
-            Previous { run_key, release: release.map_err(|e| e.to_string()) }
-        });
         let now_in = spec.namespace();
+        let displaced = self.desired.get(name).and_then(Desired::owner).filter(|owner| *owner != now_in);
         // Of another namespace it has another turn, which is looked at below.
         let stays = namespace.as_ref() == Some(&now_in);
         let covered = self.desired.get(name).and_then(|before| before.covered).filter(|_| stays);
@@ -220,6 +251,10 @@ impl Catalogue {
             stores,
             drops_stores,
             across_zones: body.across_zones,
+            record,
+            received,
+            revoked,
+            retained: marker.and_then(|marker| marker.component),
         };
         self.changes.components |= self.desired.insert(name.clone(), desired).is_some();
         self.note_topics(name);
@@ -227,13 +262,18 @@ impl Catalogue {
         self.cover_others(ctx, view, &now_in);
         namespace.filter(|_| !stays).into_iter().for_each(|before| self.cover_others(ctx, view, &before));
         self.reassign(ctx, view, name);
-        if before != Some((generation, hlc)) {
-            ctx.notify(if deleted {
-                Event::new(EventKind::WorkloadDeleted, format!("{name} is deleted")).of(name)
-            } else {
+        if before != Some((generation, hlc, revoked)) {
+            if !deleted {
                 let text = format!("{name} generation {generation}: {replicas} replicas");
-                Event::new(EventKind::WorkloadAccepted, text).of(name)
-            });
+                let mut event = Event::new(EventKind::WorkloadAccepted, text).of(name);
+                if let Some(other) = displaced {
+                    event =
+                        event.because(format!("it replaces the workload of this name in namespace {other}"));
+                }
+                ctx.notify(event);
+            } else if SharedName::of_owner(name).is_none() {
+                ctx.notify(Event::new(EventKind::WorkloadDeleted, format!("{name} is deleted")).of(name));
+            }
             if let Some(why) = refusal {
                 let event =
                     Event::new(EventKind::ReleaseRefused, format!("the release of {name} is refused"));

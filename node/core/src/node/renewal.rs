@@ -4,15 +4,53 @@
 //! gets no link and no record: it asks, wherever it would have dialled. A revoked node
 //! gets none.
 
+use crate::common::joined;
 use crate::io::Output;
 use crate::links::Links;
 use crate::node::Node;
-use orbweave_model::NodeId;
+use minicbor::{Decode, Encode};
+use orbweave_model::{NodeId, limit, wire};
 use orbweave_state::record::{Record, RecordKind};
-use orbweave_trust::{Certificate, Roles};
+use orbweave_state::sync::WireVersion;
+use orbweave_trust::{Certificate, Roles, SecretKey};
 use std::sync::Arc;
 
+/// The key of a node record that specifies whether the node can renew certificates. Released nodes omit it.
+#[derive(Encode, Decode)]
+#[cbor(map)]
+struct Admits {
+    #[n(30)]
+    admits: Option<bool>,
+}
+
 impl Node {
+    /// The body of this node's record, extended by whether it holds a valid admission key.
+    pub(crate) fn with_admission_flag(&self, body: &[u8]) -> Vec<u8> {
+        let admits = (self.speaks == WireVersion::Current).then(|| self.can_admit());
+        joined(body, &wire::encode(&Admits { admits }))
+    }
+
+    fn can_admit(&self) -> bool {
+        let is_valid = |key: &SecretKey| self.authority.may(&key.public(), Roles::ADMIT, self.ctx.wall());
+        self.admission.as_ref().is_some_and(is_valid)
+    }
+
+    /// Whether a node of this zone holds a valid admission key. None if its version does not report that.
+    #[doc(hidden)]
+    pub fn admits(&self, node: NodeId) -> Option<bool> {
+        if node == self.ctx.me {
+            return Some(self.can_admit());
+        }
+        let body = self.records.own(node)?.body();
+        wire::decode_open::<Admits>("a node record", body, limit::RECORD_BYTES_MAX).ok()?.admits
+    }
+
+    /// The certificates of this zone's nodes.
+    #[doc(hidden)]
+    pub fn member_certificates(&self) -> impl Iterator<Item = &Certificate> {
+        self.nodes.keys().filter_map(|node| self.certificates.get(node)).map(Arc::as_ref)
+    }
+
     /// Issues what is due, where this node may.
     pub(crate) fn tick_renewals(&mut self) {
         // What is issued under a wrong clock holds for nobody, or for ever.

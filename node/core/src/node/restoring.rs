@@ -1,14 +1,20 @@
 //! What a node knew before it was restarted: the records of its disk.
 
+use crate::catalogue::CatchUp;
+use crate::io::Output;
 use crate::node::Node;
 use crate::protocol::body::NodeBody;
 use crate::records::{drop_record, order};
 use crate::workload::WorkloadSpec;
 use orbweave_model::plant::{self, Plant};
-use orbweave_model::{MeshId, PublicKey};
+use orbweave_model::{MeshId, NodeId, PublicKey, WorkloadName};
 use orbweave_state::record::{Opener, Record, RecordKind, Scope};
-use orbweave_trust::Authority;
+use orbweave_trust::{Authority, Roles, SecretKey};
 use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// How long a restarted node waits for a peer before it relies on the records on its disk.
+const CATCH_UP_TIME: Duration = Duration::from_secs(10);
 
 /// The readable records of the disk, trust first. A byte that rotted costs its
 /// record, which reconciliation brings again.
@@ -43,7 +49,16 @@ impl Node {
             .filter(|r| NodeBody::of(r).is_ok_and(|body| body.info.zone != self.info.zone))
             .map(|r| r.id().author)
             .collect();
-        // Claims before workloads: whoever held a part admitted the release before.
+        // Before other records of the same workloads, so that an older generation never wins in between.
+        let mut orphaned = Vec::new();
+        for record in
+            workloads.iter().filter(|r| !self.authority.was_entrusted(&r.id().author, Roles::OPERATE))
+        {
+            if let Ok(name) = record.id().key.parse::<WorkloadName>() {
+                self.catalogue.restore_orphan(name.clone(), record.clone());
+                orphaned.push(name);
+            }
+        }
         for record in others.into_iter().chain(workloads) {
             if moved.contains(&record.id().author) && record.id().kind.scope() == Scope::Zone {
                 drop_record(&mut self.ctx, record.id());
@@ -57,6 +72,41 @@ impl Node {
             if self.records.restore(&record) {
                 self.index(&record);
             }
+        }
+        for name in orphaned {
+            self.with_catalogue(|catalogue, ctx, view| catalogue.review_workload(ctx, view, &name));
+        }
+        self.catalogue.mark_restored();
+        self.catalogue.catch_up = self.initial_catch_up();
+    }
+
+    fn initial_catch_up(&self) -> CatchUp {
+        let has_peers = self.nodes.keys().any(|node| *node != self.ctx.me) || self.zones.is_many();
+        let issuer = self.certificates.get(&self.ctx.me).map(|own| own.issuer);
+        let is_founder = self.admission.as_ref().map(SecretKey::public) == issuer;
+        match (has_peers, is_founder) {
+            (false, true) => CatchUp::Done,
+            (false, false) if self.catalogue.workloads().is_empty() => CatchUp::Pending,
+            _ => CatchUp::Until(self.ctx.now.mono + CATCH_UP_TIME),
+        }
+    }
+
+    /// A reconciliation with a peer has finished.
+    pub(crate) fn on_reconciled(&mut self, peer: NodeId) {
+        // A node on scheduled links has only some of the workloads.
+        if self.catalogue.catch_up != CatchUp::Done && !self.links.is_scheduled(peer) {
+            self.catalogue.catch_up = CatchUp::Done;
+            self.ctx.emit(Output::RoutesChanged);
+        }
+    }
+
+    /// Whether this node knows the mesh's workloads. Until then an unknown route may still exist.
+    #[doc(hidden)]
+    pub fn has_caught_up(&self) -> bool {
+        match self.catalogue.catch_up {
+            CatchUp::Pending => false,
+            CatchUp::Until(deadline) => self.ctx.now.mono >= deadline,
+            CatchUp::Done => true,
         }
     }
 }

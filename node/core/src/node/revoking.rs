@@ -1,16 +1,36 @@
-//! A key that was revoked: nothing that it said or released holds any more.
+//! Revocation: the key's records and releases stop counting, and its workloads stay listed as stopped.
 
-use crate::catalogue::Catalogue;
+use crate::catalogue::{Catalogue, Desired};
+use crate::cordon::Cordon;
 use crate::io::Output;
 use crate::node::Node;
+use crate::quota::Quota;
 use crate::records::drop_record;
-use orbweave_model::{NodeId, PublicKey};
+use crate::secrets::Secret;
+use orbweave_model::{NodeId, PublicKey, WorkloadName};
+use orbweave_state::record::{Record, RecordKind};
+use orbweave_trust::{Roles, TrustStatement};
+use std::collections::BTreeMap;
 
 impl Node {
     /// Bars a revoked key and forgets all that it said.
     pub(crate) fn evict(&mut self, key: PublicKey) {
+        let store = self.records.store();
+        let revoked_at = || {
+            let revokes = |record: &&Record| {
+                TrustStatement::read_verified(record.body()) == Some(TrustStatement::Revoke { key })
+            };
+            let dates = store.of_kind(RecordKind::TRUST).filter(revokes).map(|record| record.hlc().wall);
+            dates.min().unwrap_or_default()
+        };
+        self.catalogue.adopt_orphans(&self.authority, revoked_at);
         for id in self.records.bar(&mut self.ctx, key) {
-            drop_record(&mut self.ctx, &id);
+            // An orphan stays on the disk.
+            let known = id.key.parse().ok().filter(|name| self.catalogue.is_orphan(name));
+            let orphan = known.and_then(|name| self.catalogue.workloads().get(&name));
+            if orphan.is_none_or(|orphan| *orphan.record.id() != id) {
+                drop_record(&mut self.ctx, &id);
+            }
             self.unindex(&id);
         }
         let peer = NodeId::from(key);
@@ -28,5 +48,42 @@ impl Node {
         }
         self.with_catalogue(Catalogue::review_cordons);
         self.with_catalogue(Catalogue::review_quotas);
+    }
+
+    /// Why a revocation stopped a workload, and how to start it again.
+    #[doc(hidden)]
+    pub fn stop_reason(&self, name: &WorkloadName) -> Option<&str> {
+        let desired = self.catalogue.workloads().get(name).filter(|desired| desired.revoked.is_some())?;
+        desired.release.as_ref().err().map(String::as_str)
+    }
+
+    /// Whether the mesh keeps stores or exclusive data for a workload.
+    #[doc(hidden)]
+    pub fn has_data(&self, name: &WorkloadName) -> bool {
+        self.catalogue.workloads().get(name).is_some_and(Desired::has_data)
+    }
+
+    /// The winning record of each workload, cordon, quota and secret.
+    #[doc(hidden)]
+    pub fn winning_records(&self) -> Vec<&Record> {
+        let mut best: BTreeMap<(RecordKind, &str), (u64, &Record)> = BTreeMap::new();
+        for record in self.records.store().iter() {
+            let (id, body) = (record.id(), record.body());
+            let (role, generation) = match id.kind {
+                RecordKind::CORDON => (Roles::OPERATE, Cordon::decode(body).map(|cordon| cordon.generation)),
+                RecordKind::QUOTA => (Roles::ADMIT, Quota::decode(body).map(|quota| quota.generation)),
+                RecordKind::SECRET => (Roles::OPERATE, Secret::decode(body).map(|secret| secret.version)),
+                _ => continue,
+            };
+            if let (true, Ok(generation)) = (self.authority.was_entrusted(&id.author, role), generation) {
+                let held = best.entry((id.kind, &id.key)).or_insert((generation, record));
+                // Records are in order of their authors, so the highest author wins a tie.
+                if (generation, record.hlc()) >= (held.0, held.1.hlc()) {
+                    *held = (generation, record);
+                }
+            }
+        }
+        let workloads = self.catalogue.workloads().values().map(|desired| &desired.record);
+        workloads.chain(best.into_values().map(|(_, record)| record)).collect()
     }
 }

@@ -4,10 +4,11 @@ use crate::context::AfterCommit;
 use crate::io::CommandId;
 use crate::node::Node;
 use crate::protocol::body::WorkloadBody;
+use crate::records::View;
 use crate::workload::WorkloadSpec;
 use orbweave_model::{WorkloadName, limit};
 use orbweave_state::record::{Record, RecordKind};
-use orbweave_trust::Release;
+use orbweave_trust::{Release, RollbackGuard};
 
 impl Node {
     /// A person hands in a record: it is verified wholly before anything is promised.
@@ -40,6 +41,64 @@ impl Node {
         self.may_be_as_exclusive(&name, spec)
     }
 
+    /// Refuses a specification that would take over a name, and its data, from another namespace.
+    fn may_take_name(&self, name: &WorkloadName, spec: &WorkloadSpec) -> Result<(), String> {
+        let Some(known) = self.catalogue.workloads().get(name) else { return Ok(()) };
+        let Some(owner) = known.owner().filter(|owner| *owner != spec.namespace()) else { return Ok(()) };
+        let what = if known.spec.deleted { "the kept data of a deleted workload" } else { "a workload" };
+        let or_free = match known.spec.exclusive {
+            Some(_) => String::new(),
+            None => format!(", or free this one with `orbweave delete {name} --data`"),
+        };
+        Err(format!(
+            "the name {name} belongs to {what} in namespace {owner}, and names are unique in a mesh: choose another \
+             name{or_free}"
+        ))
+    }
+
+    /// Validates a submitted specification's name and release. None if it is deleted or stopped.
+    ///
+    /// A release that is deployed already stays acceptable after it or its publisher's delegation expires.
+    pub(crate) fn release_to_run(
+        &self,
+        name: &WorkloadName,
+        spec: &WorkloadSpec,
+    ) -> Result<Option<Release>, String> {
+        if spec.deleted {
+            return Ok(None);
+        }
+        self.may_take_name(name, spec)?;
+        if spec.stopping_key().is_some() {
+            return Ok(None);
+        }
+        let known = self.catalogue.workloads().get(name);
+        if let Some(known) =
+            known.filter(|known| known.revoked.is_some() && known.spec.release == spec.release)
+        {
+            return known.release.clone().map(Some).map_err(|why| format!("{name} is {why}"));
+        }
+        let stopped = known.and_then(|known| known.spec.before_stop());
+        let is_deployed = |release: &[u8]| {
+            known.is_some_and(|known| known.spec.release == release)
+                || stopped.as_ref().is_some_and(|stopped| stopped.release == release)
+        };
+        let (authority, now, check) = (&self.authority, self.ctx.wall(), &*self.ctx.check);
+        // Otherwise an expired release could be deployed as the target of a rollback.
+        if let Some(previous) = spec.rollout.as_ref().and_then(|rollout| rollout.previous.as_ref())
+            && !is_deployed(&previous.release)
+            && known.is_none_or(|known| known.releases().all(|release| release.bytes() != previous.release))
+            && Release::verify_for_resume(&previous.release, authority, &RollbackGuard::new(), now, check)
+                .is_ok()
+        {
+            Release::verify(&previous.release, authority, &RollbackGuard::new(), now, check)
+                .map_err(|e| format!("the previous revision: {e}"))?;
+        }
+        let verify = if is_deployed(&spec.release) { Release::verify_for_resume } else { Release::verify };
+        verify(&spec.release, authority, self.catalogue.guard(), now, check)
+            .map(Some)
+            .map_err(|e| e.to_string())
+    }
+
     /// Exclusive work keeps its lease, and its voters but for those that follow them, also over a
     /// deletion: two sets of voters could lend one slot to two nodes, and what ran on several nodes
     /// before may still run.
@@ -48,6 +107,8 @@ impl Node {
             return Ok(());
         };
         match (&known.exclusive, &spec.exclusive) {
+            // The voters may have replaced themselves since the known specification.
+            (Some(before), Some(after)) if before == after => Ok(()),
             (Some(_), Some(after)) => self.may_be_lent_by(name, after),
             (Some(_), None) => Err(format!(
                 "{name} is exclusive, and stays so, also when it was deleted: choose another name"
@@ -66,6 +127,7 @@ impl Node {
         let name = record.id().key.parse::<WorkloadName>().map_err(|e| e.to_string())?;
         let known = self.catalogue.workloads().get(&name).filter(|known| !known.drops_stores);
         match (known.and_then(|known| known.stores.as_ref()), &body.stores) {
+            (Some(known), Some(after)) if known == after => Ok(()),
             (Some(known), Some(after)) if known.since == after.since => {
                 self.may_be_lent_by(&name, &after.voters)
             }
@@ -85,21 +147,14 @@ impl Node {
                 "it is dated ahead of this node's clock: set the clock of the machine that signed it".into(),
             );
         }
-        self.authorise(&record)?;
+        let view = View { authority: &self.authority, nodes: &self.nodes, zones: &self.zones };
+        view.authorise_submission(&self.ctx, &record)?;
         if record.id().kind == RecordKind::WORKLOAD {
             let spec = WorkloadBody::of(&record).map_err(|e| e.to_string())?.spec.clone();
             self.may_follow(&record, &spec)?;
             self.may_keep_stores(&record, &spec)?;
-            if !spec.deleted {
-                Release::verify(
-                    &spec.release,
-                    &self.authority,
-                    self.catalogue.guard(),
-                    self.ctx.wall(),
-                    &*self.ctx.check,
-                )
-                .map_err(|e| e.to_string())?;
-            }
+            let name = record.id().key.parse::<WorkloadName>().map_err(|e| e.to_string())?;
+            self.release_to_run(&name, &spec)?;
         }
         if self.records.is_outdated(&self.ctx, &record) {
             let what = match record.id().kind {

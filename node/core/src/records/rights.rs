@@ -1,18 +1,21 @@
-//! Which records an author may publish. Its rights of now count, not those when it signed: a node that joins after a
-//! delegation ended refuses workloads that older nodes keep, and the fingerprints of the two never match.
+//! Which records an author may publish. A delegation must be valid at the record's date, so that a node that joins
+//! after it ended accepts the same records as older nodes. The author chooses that date, so a submission through the
+//! admin API also needs a delegation that is valid now: see [`View::authorise_submission`].
 
 use crate::allotment::Allotment;
 use crate::context::Context;
 use crate::cordon::Cordon;
+use crate::durability::VoterOrder;
 use crate::node_info::NodeInfo;
 use crate::protocol::body::{self, NodeBody, WorkloadBody};
+use crate::protocol::roster::Roster;
 use crate::quota::Quota;
 use crate::secrets::Secret;
 use crate::summary::Summary;
 use crate::voting::Votes;
 use crate::zones::Zones;
 use orbweave_model::uses::is_plain_name;
-use orbweave_model::{Hash, Namespace, NodeId, WorkloadName};
+use orbweave_model::{Hash, Namespace, NodeId, Wall, WorkloadName};
 use orbweave_state::record::{Record, RecordId, RecordKind};
 use orbweave_trust::{Authority, Certificate, Roles, TrustError, TrustStatement};
 use std::collections::BTreeMap;
@@ -27,6 +30,17 @@ pub(crate) struct View<'a> {
     pub zones: &'a Zones,
 }
 
+/// The role that the author of a record needs, for the kinds that people sign.
+fn required_role(kind: RecordKind) -> Option<Roles> {
+    match kind {
+        RecordKind::WORKLOAD | RecordKind::CORDON | RecordKind::SECRET | RecordKind::VOTER_ORDER => {
+            Some(Roles::OPERATE)
+        }
+        RecordKind::QUOTA | RecordKind::CERTIFICATE => Some(Roles::ADMIT),
+        _ => None,
+    }
+}
+
 impl View<'_> {
     /// Whether the author of a record may publish it, and why not.
     pub fn authorise(&self, ctx: &Context, record: &Record) -> Result<(), String> {
@@ -36,7 +50,8 @@ impl View<'_> {
         if *kind != RecordKind::TRUST && self.authority.is_revoked(author) {
             return Err("its author's key was revoked".to_owned());
         }
-        let may = |role, refusal: &str| match self.authority.may(author, role, ctx.wall()) {
+        let signed = record.hlc().wall.min(ctx.wall());
+        let may = |role, refusal: &str| match self.authority.may(author, role, signed) {
             true => Ok(()),
             false => Err(refusal.to_owned()),
         };
@@ -76,8 +91,9 @@ impl View<'_> {
                 }
             }
             RecordKind::CERTIFICATE => {
-                // An expired one is refused here and kept by stores that have it: their fingerprints never match.
-                let certificate = self.verify(ctx, record.body())?;
+                // An expired renewal is stored too. It is verified again before any use.
+                let verify = |at| self.verify(ctx, record.body(), at);
+                let certificate = verify(ctx.wall()).or_else(|_| verify(signed))?;
                 if certificate.node.to_string() == *key && certificate.issuer == *author {
                     Ok(())
                 } else {
@@ -101,16 +117,49 @@ impl View<'_> {
                 }
                 Secret::decode(record.body()).map(drop).map_err(|e| e.to_string())
             }
+            RecordKind::VOTER_ORDER => {
+                may(Roles::OPERATE, "its author has no right to choose voters here")?;
+                key.parse::<WorkloadName>().map_err(|e| e.to_string())?;
+                VoterOrder::decode(record.body()).map(drop).map_err(|e| e.to_string())
+            }
             RecordKind::VOTE => {
                 self.is_member(node)?;
                 key.parse::<WorkloadName>().map_err(|e| e.to_string())?;
                 Votes::decode(record.body()).map(drop).map_err(|e| e.to_string())
             }
+            RecordKind::ROSTER => {
+                key.parse::<WorkloadName>().map_err(|e| e.to_string())?;
+                let shown = &record.read(Roster::decode).map_err(|e| e.to_string())?.certificate;
+                // It outlives its certificate: its history may be the only proof of the current voters.
+                let shown = Certificate::verify_for_renewal(shown, self.authority, ctx.wall(), &*ctx.check);
+                match shown.map_err(|e| e.to_string())?.node == node {
+                    true => Ok(()),
+                    false => Err("the certificate of another node".to_owned()),
+                }
+            }
             RecordKind::JOB | RecordKind::RECEIPT => Err("what belongs to a job is no record".to_owned()),
             // Of a newer version: kept and forwarded for nodes that understand it.
-            _ if self.authority.may(author, Roles::OPERATE, ctx.wall()) => Ok(()),
+            _ if self.authority.may(author, Roles::OPERATE, signed) => Ok(()),
             _ => self.is_member(node),
         }
+    }
+
+    /// Like [`View::authorise`], for a record from the admin API. Backdating does not revive an expired delegation.
+    pub fn authorise_submission(&self, ctx: &Context, record: &Record) -> Result<(), String> {
+        let RecordId { kind, author, .. } = record.id();
+        // Other kinds are submitted by a node's key or wrapped by a root, or are of a newer version.
+        let is_exempt = *kind == RecordKind::TRUST || self.is_member(NodeId::from(*author)).is_ok();
+        if let Some(role) = required_role(*kind).or((!is_exempt).then_some(Roles::OPERATE))
+            && self.authority.was_entrusted(author, role)
+            && !self.authority.may(author, role, ctx.wall().max(record.hlc().wall))
+        {
+            return Err(format!(
+                "the key {} has no right to {role} any more: its delegation has expired; renew it with \
+                 `orbweave grant {author} --role {role}`",
+                author.short()
+            ));
+        }
+        self.authorise(ctx, record)
     }
 
     /// A trust record is named by its document and wrapped by a root: nobody can multiply it.
@@ -129,12 +178,12 @@ impl View<'_> {
         }
     }
 
-    fn verify(&self, ctx: &Context, certificate: &[u8]) -> Result<Certificate, String> {
-        Certificate::verify(certificate, self.authority, ctx.wall(), &*ctx.check).map_err(|e| e.to_string())
+    fn verify(&self, ctx: &Context, certificate: &[u8], at: Wall) -> Result<Certificate, String> {
+        Certificate::verify(certificate, self.authority, at, &*ctx.check).map_err(|e| e.to_string())
     }
 
     fn is_certificate_of(&self, ctx: &Context, node: NodeId, certificate: &[u8]) -> Result<(), String> {
-        if self.verify(ctx, certificate)?.node == node {
+        if self.verify(ctx, certificate, ctx.wall())?.node == node {
             Ok(())
         } else {
             Err("the certificate of another node".to_owned())

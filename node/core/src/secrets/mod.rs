@@ -3,8 +3,10 @@
 //! An operator's record names each value by a salted hash. The value is on the node where it was set, and on those that
 //! may run a workload which names it. A node that lacks one sends a [`Request`], which others forward until it reaches a
 //! holder. The holder judges the request itself, and seals the value to its author: nodes on the way can neither read
-//! nor change it.
+//! nor change it. Holders also keep [three copies](copies) of each value.
 
+#[doc(hidden)]
+pub mod copies;
 mod route;
 #[cfg(test)]
 mod tests;
@@ -12,10 +14,13 @@ mod view;
 
 pub use route::{HOPS_MAX, Request};
 pub use view::Secrets;
+#[doc(hidden)]
+pub use view::Stored;
 
+use crate::common::joined;
 use minicbor::{Decode, Encode};
 use orbweave_model::wire::{self, WireError};
-use orbweave_model::{Hash, NodeId, limit};
+use orbweave_model::{Hash, NodeId, PublicKey, limit};
 
 /// The longest value.
 pub const VALUE_BYTES_MAX: usize = 32 * 1024;
@@ -51,7 +56,35 @@ pub enum Keep {
     No,
 }
 
+/// The keys of a secret's record that withhold its value. Released nodes read the record as a deletion.
+#[derive(Encode, Decode)]
+#[cbor(map)]
+struct Withheld {
+    #[n(10)]
+    revoked: PublicKey,
+    #[n(11)]
+    hash: Hash,
+}
+
 impl Secret {
+    /// The body of a record under which nodes keep the value but give it to no workload, because the key that set
+    /// it is revoked.
+    #[doc(hidden)]
+    pub fn encode_withheld(&self, revoked: PublicKey) -> Vec<u8> {
+        let Some(hash) = self.hash else { return self.encode() };
+        joined(&Self { hash: None, ..self.clone() }.encode(), &wire::encode(&Withheld { revoked, hash }))
+    }
+
+    /// Like [`Secret::decode`], with the hash of a withheld value and the revoked key.
+    #[doc(hidden)]
+    pub fn decode_stored(body: &[u8]) -> Result<(Self, Option<PublicKey>), WireError> {
+        let secret = Self::decode(body)?;
+        Ok(match wire::decode_open("a secret", body, limit::RECORD_BYTES_MAX) {
+            Ok(Withheld { revoked, hash }) => (Self { hash: Some(hash), ..secret }, Some(revoked)),
+            Err(_) => (secret, None),
+        })
+    }
+
     /// The bytes of a record's body.
     pub fn encode(&self) -> Vec<u8> {
         wire::encode(self)

@@ -174,3 +174,35 @@ fn attempts_reach_every_likely_holder_and_other_zones_by_gateways() {
     assert_eq!(hops(&Request { path: Vec::new(), ..north.clone() }, &[5]), ids(&[5]), "a satellite's own");
     assert_eq!(hops(&Request { path: north.path.repeat(HOPS_MAX), ..north }, &[3]), ids(&[]));
 }
+
+#[test]
+fn copies_and_withheld_values_keep_their_encoding() {
+    use copies::{Control, Extent, Inventory, SealedCopy};
+    use orbweave_golden::pinned;
+    let (node, revoked) = (NodeId([4; 32]), PublicKey([5; 32]));
+    let copy = Some(SealedCopy { to: node, name: "token".into(), sealed: vec![1].into() });
+    let control = pinned!("secret-control", &wire::encode(&Control { census: Some(Extent::Zone), copy }));
+    assert!(wire::decode_open::<Request>("it", &control, 1_000).is_err(), "released nodes refuse it");
+    let (name, zone) = ("n1".to_owned(), "north".to_owned());
+    let (saved, needed) = ([HASH].into(), BTreeSet::new());
+    let inventory = Inventory { node, name, zone, saved, needed, accepts: true, is_assumed: false };
+    pinned!("secret-inventory", &wire::encode(&inventory));
+
+    let secret = Secret { version: 2, hash: Some(HASH), origin: node, zone: inventory.zone };
+    let withheld = pinned!("secret-withheld", &secret.encode_withheld(revoked));
+    assert_eq!(Secret::decode(&withheld).unwrap().hash, None);
+    assert_eq!(Secret::decode_stored(&withheld), Ok((secret, Some(revoked))));
+}
+
+#[test]
+fn no_copy_is_sealed_to_a_node_that_only_a_peer_reports() {
+    let mut bench = Bench::new();
+    bench.nodes.insert(key(2).node_id(), Arc::new(bench.info(2, "edge")));
+    let inventory = |number| copies::Inventory {
+        node: key(number).node_id(),
+        ..bench.secrets().inventory(String::new(), BTreeSet::new())
+    };
+    let census = bench.secrets().census(vec![inventory(2), inventory(2), inventory(3)], &[]);
+    assert_eq!(census.targets(HASH, "north"), [key(2).node_id()]);
+    assert_eq!(census.wanted(HASH), 2, "it gets a copy from its own zone, or when it becomes a gateway");
+}

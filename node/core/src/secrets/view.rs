@@ -6,7 +6,7 @@ use crate::context::Context;
 use crate::job::ticket::{JobOptions, JobSpec};
 use crate::node_info::NodeInfo;
 use crate::protocol::body::NodeBody;
-use orbweave_model::{Labels, NodeId, Selector, Wall, WorkloadName};
+use orbweave_model::{Labels, NodeId, PublicKey, Selector, Wall, WorkloadName};
 use orbweave_state::record::{Record, RecordKind};
 use orbweave_state::store::Store;
 use orbweave_trust::{Authority, Certificate, Roles};
@@ -25,6 +25,21 @@ pub struct Secrets<'a> {
     pub(crate) nodes: &'a BTreeMap<NodeId, Arc<NodeInfo>>,
 }
 
+/// A secret as its holders store it.
+#[derive(Debug, Clone)]
+pub struct Stored<'a> {
+    /// Its name.
+    pub name: &'a str,
+    /// Its record, with the hash of a withheld value.
+    pub secret: Secret,
+    /// When the record was signed.
+    pub signed: Wall,
+    /// [`Keep::IfSaved`] for a spare copy, which stays until a census finds it surplus.
+    pub keep: Keep,
+    /// The revoked key because of which workloads do not get the value.
+    pub revoked: Option<PublicKey>,
+}
+
 impl<'a> Secrets<'a> {
     /// The names of all, deleted ones among them.
     pub fn names(self) -> BTreeSet<&'a str> {
@@ -33,14 +48,26 @@ impl<'a> Secrets<'a> {
 
     /// The record that holds, by version, HLC and author, and when it was signed.
     pub fn get(self, name: &str) -> Option<(Secret, Wall)> {
+        let record = self.winner(name)?;
+        Some((Secret::decode(record.body()).ok()?, record.hlc().wall))
+    }
+
+    fn winner(self, name: &str) -> Option<Record> {
         self.store
             .rivals(RecordKind::SECRET, name)
             .filter(|record| self.authority.was_entrusted(&record.id().author, Roles::OPERATE))
-            .filter_map(|record| {
-                Some((Secret::decode(record.body()).ok()?, record.hlc(), record.id().author))
-            })
-            .max_by_key(|(secret, hlc, author)| (secret.version, *hlc, *author))
-            .map(|(secret, hlc, _)| (secret, hlc.wall))
+            .filter_map(|record| Some((Secret::decode(record.body()).ok()?.version, record)))
+            .max_by_key(|(version, record)| (*version, record.hlc(), record.id().author))
+            .map(|(_, record)| record.clone())
+    }
+
+    /// Every secret, including deleted and withheld ones.
+    #[doc(hidden)]
+    pub fn stored(self) -> impl Iterator<Item = Stored<'a>> {
+        self.duties(|_| false).filter_map(move |(name, _, signed, keep)| {
+            let (secret, revoked) = Secret::decode_stored(self.winner(name)?.body()).ok()?;
+            Some(Stored { name, secret, signed, keep, revoked })
+        })
     }
 
     /// The workloads that name a secret, each with what it requires of a node.

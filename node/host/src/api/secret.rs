@@ -1,7 +1,7 @@
 //! Secrets in the admin API. No route answers a value.
 
 use minicbor::{Decode, Encode};
-use orbweave_model::WorkloadName;
+use orbweave_model::{PublicKey, WorkloadName};
 use serde::{Deserialize, Serialize};
 
 /// A secret.
@@ -22,6 +22,36 @@ pub struct SecretView {
     pub here: bool,
     /// The workloads that name it.
     pub used_by: Vec<WorkloadName>,
+}
+
+/// The copies of a secret's value: an item of `GET /v1/secrets/copies`.
+#[doc(hidden)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct SecretCopies {
+    /// The secret.
+    pub name: String,
+    /// Copies on the disks of reachable nodes.
+    pub copies: u32,
+    /// Three, or the number of nodes that can keep one.
+    pub wanted: u32,
+    /// The names of the nodes that have one.
+    pub nodes: Vec<String>,
+    /// The revoked key because of which workloads do not get the value.
+    pub revoked: Option<PublicKey>,
+}
+
+/// A secret that would lose a copy if a node stopped now.
+#[doc(hidden)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct SecretRisk {
+    /// The secret.
+    pub name: String,
+    /// Copies that would remain.
+    pub other_copies: u32,
+    /// Whether the mesh will make another copy.
+    pub waiting_helps: bool,
 }
 
 /// The body of `POST /v1/secrets`, in CBOR.

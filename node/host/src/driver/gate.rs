@@ -1,5 +1,7 @@
 //! Who may link, join and fetch: the node's trust state, where the network can ask it.
 
+pub mod expiry;
+
 use super::actor::{Message, wall_now};
 use super::handle::NodeHandle;
 use super::letters;

@@ -138,16 +138,9 @@ fn a_release_that_is_not_accepted_here_is_refused() {
 }
 
 #[test]
-fn a_release_that_expired_since_is_refused_unless_some_of_it_is_here() {
+fn a_release_that_expired_after_its_deployment_is_accepted() {
     let month = Duration::from_secs(31 * 24 * 3_600);
-    let expired = |bench: &mut Bench, _: &mut Offer| bench.ctx.now.wall = bench.ctx.now.wall + month;
-    assert_eq!(refusal(expired), "refuses the release: it has expired: sign it again");
-    let held = |bench: &mut Bench, offer: &mut Offer| {
-        bench.hold(1);
-        offer.held = 1;
-        expired(bench, offer);
-    };
-    assert_eq!(answer(held), slot(0, 1));
+    assert_eq!(answer(|bench, _| bench.ctx.now.wall = bench.ctx.now.wall + month), slot(0, 1));
 }
 
 #[test]

@@ -1,10 +1,13 @@
 //! Requests for secrets, over streams of their own. The answer is the sealed value, or nothing.
 
+use super::copies;
 use super::keyring::Value;
 use crate::driver::NodeHandle;
 use crate::driver::shares::Shares;
+use minicbor::{Decode, Decoder, decode};
 use orbweave_core::Node;
-use orbweave_core::secrets::{Request, VALUE_BYTES_MAX};
+use orbweave_core::secrets::copies::Control;
+use orbweave_core::secrets::{HOPS_MAX, Request, VALUE_BYTES_MAX};
 use orbweave_ingress::frame;
 use orbweave_model::{WorkloadName, limit};
 use orbweave_net::{IncomingStream, StreamKind};
@@ -21,6 +24,21 @@ const EXCHANGE_TIME: Duration = Duration::from_secs(8);
 /// Requests that are served at once, and those of one peer. Others are asked again.
 static SERVES: Semaphore = Semaphore::const_new(128);
 static SHARES: Shares = Shares::new(16);
+
+/// The head of a stream.
+enum Incoming {
+    Request(Request),
+    Control(Control),
+}
+
+impl<'b> Decode<'b, ()> for Incoming {
+    fn decode(decoder: &mut Decoder<'b>, _: &mut ()) -> Result<Self, decode::Error> {
+        match decoder.probe().decode()? {
+            Control { census: None, copy: None } => decoder.decode().map(Self::Request),
+            _ => decoder.decode().map(Self::Control),
+        }
+    }
+}
 
 /// One attempt to get a secret's value from another node.
 pub async fn fetch(
@@ -41,10 +59,18 @@ pub async fn fetch(
 
 /// Answers a member, or asks the next node for it.
 pub async fn serve(handle: NodeHandle, IncomingStream { peer, mut send, mut recv, .. }: IncomingStream) {
-    let (Ok(_any), Ok(_peer)) = (SERVES.try_acquire(), SHARES.of(peer).try_acquire_owned()) else { return };
+    let (Ok(_any), Ok(_peer)) = (SERVES.try_acquire(), SHARES.of(peer).try_acquire_owned()) else {
+        // An empty response to a census would mean that this node is too old for it.
+        return send.reset(0);
+    };
     let answer = async {
-        let request: Request =
-            frame::read_head("a request for a secret", &mut recv, REQUEST_BYTES_MAX).await.ok()?;
+        let request =
+            match frame::read_head("a request for a secret", &mut recv, REQUEST_BYTES_MAX).await.ok()? {
+                Incoming::Request(request) => request,
+                Incoming::Control(control) => {
+                    return send.write_all(&copies::respond(&handle, control).await?).await.ok();
+                }
+            };
         let sealed = match handle.keyring().value(&request.name, request.hash) {
             Some(value) => {
                 value.sealed_to(handle.ask(move |node| node.secrets().recipient(&request)).await??)?
@@ -58,10 +84,17 @@ pub async fn serve(handle: NodeHandle, IncomingStream { peer, mut send, mut recv
 
 async fn forward(handle: &NodeHandle, request: Request) -> Option<Vec<u8>> {
     let peers = handle.net().peers();
+    // Spare copies are on nodes that the records do not identify.
+    let holder = match request.attempt % 2 {
+        1 if request.path.len() < HOPS_MAX => {
+            copies::linked_holder(handle, request.hash, &request.path).await
+        }
+        _ => None,
+    };
     let route = move |node: &Node| {
         let down = node.down();
         let peers = peers.into_iter().filter(|peer| !down.contains(peer)).collect();
-        Some((node.secrets().next_hop(&request, &node.zones(), &peers)?, request))
+        Some((holder.or_else(|| node.secrets().next_hop(&request, &node.zones(), &peers))?, request))
     };
     let (next, mut request) = handle.ask(route).await??;
     request.path.push(handle.id());

@@ -1,5 +1,6 @@
 //! The values that this node has: in memory, and sealed to its own key in `sealed/`, so that it starts alone.
 
+use super::copies::Cached;
 use crate::state_dir::{StateDir, io_error, random_bytes};
 use bytes::Bytes;
 use memchr::memmem;
@@ -10,12 +11,12 @@ use orbweave_providers::Secrets;
 use orbweave_trust::{SecretKey, seal};
 use orbweave_wasm::Later;
 use rustix::process::{DumpableBehavior, set_dumpable_behavior};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, PoisonError, Weak};
 use std::time::Duration;
-use tokio::sync::{Mutex, MutexGuard, watch};
+use tokio::sync::{Mutex, MutexGuard, OwnedMutexGuard, watch};
 use tokio::time::timeout;
 use zeroize::Zeroizing;
 
@@ -34,6 +35,8 @@ struct Shared {
     key: SecretKey,
     state: watch::Sender<State>,
     turn: Mutex<()>,
+    census: std::sync::Mutex<Option<Cached>>,
+    refresh: Arc<Mutex<()>>,
 }
 
 #[derive(Default)]
@@ -51,6 +54,8 @@ pub(super) struct Wanted {
     pub signed: Wall,
     pub hash: Option<Hash>,
     pub keep: Keep,
+    /// The value is kept, but no workload gets it: the key that set it is revoked.
+    pub is_withheld: bool,
 }
 
 /// One version of a secret.
@@ -86,6 +91,10 @@ impl Value {
         seal(node, &self.salted, random_bytes().ok()?)
     }
 
+    pub fn is_saved(&self) -> bool {
+        self.is_saved.load(Relaxed)
+    }
+
     fn text(&self) -> &str {
         str::from_utf8(&self.salted[SALT_BYTES..]).unwrap_or_default()
     }
@@ -94,7 +103,7 @@ impl Value {
 impl State {
     /// The value that the record names, or until that is here the last one before it.
     fn served(&self, name: &str) -> Option<&Arc<Value>> {
-        let wanted = self.wanted.get(name)?;
+        let wanted = self.wanted.get(name).filter(|wanted| !wanted.is_withheld)?;
         let earlier =
             self.values.values().filter(|value| value.name == name && value.signed <= wanted.signed);
         let current = self.values.get(&wanted.hash?).filter(|value| value.name == name);
@@ -105,9 +114,9 @@ impl State {
     fn is_obsolete(&self, value: &Value) -> bool {
         self.wanted.get(&value.name).filter(|wanted| value.signed <= wanted.signed).is_some_and(|wanted| {
             let is_served = self.served(&value.name).is_some_and(|served| served.hash == value.hash);
-            let is_kept =
-                wanted.keep == Keep::Yes || (wanted.keep == Keep::IfSaved && value.is_saved.load(Relaxed));
-            !is_served || !(is_kept || self.pins.contains_key(&value.name))
+            let is_needed = wanted.keep == Keep::Yes || self.pins.contains_key(&value.name);
+            let is_copy = wanted.hash == Some(value.hash) && value.is_saved();
+            !(is_copy || (is_served && is_needed))
         })
     }
 }
@@ -116,8 +125,8 @@ impl Keyring {
     /// Reads what the node had. A file that is damaged is passed over: other nodes have the value.
     pub fn open(dir: StateDir, key: SecretKey) -> Self {
         let files = std::fs::read_dir(dir.sealed()).into_iter().flatten().flatten();
-        let keyring =
-            Self(Arc::new(Shared { dir, key, state: watch::Sender::default(), turn: Mutex::default() }));
+        let (state, turn, census, refresh) = Default::default();
+        let keyring = Self(Arc::new(Shared { dir, key, state, turn, census, refresh }));
         for entry in files {
             let read = || {
                 let bytes = keyring.0.dir.read(&entry.path()).ok()?;
@@ -216,6 +225,7 @@ impl Keyring {
         });
         write.await.map_err(|e| e.to_string())?.map_err(|e| e.to_string())?;
         value.is_saved.store(true, Relaxed);
+        self.0.state.send_modify(|_| {});
         Ok(())
     }
 
@@ -223,6 +233,56 @@ impl Keyring {
         // One that stays is found obsolete again at the next start.
         let _ = tokio::fs::remove_file(self.path(hash)).await;
         self.0.state.send_modify(|state| drop(state.values.remove(&hash)));
+    }
+
+    /// Deletes a spare copy from the disk. It stays in memory while a replica or a job uses it.
+    pub(super) async fn release(&self, value: &Value) {
+        if self.0.state.borrow().wanted.get(&value.name).is_some_and(|wanted| wanted.keep == Keep::Yes) {
+            return;
+        }
+        if tokio::fs::remove_file(self.path(value.hash)).await.is_ok() {
+            value.is_saved.store(false, Relaxed);
+            self.0.state.send_modify(|state| {
+                if state.is_obsolete(value) {
+                    state.values.remove(&value.hash);
+                }
+            });
+        }
+    }
+
+    /// The values on the disk.
+    pub(super) fn saved(&self) -> BTreeSet<Hash> {
+        self.0
+            .state
+            .borrow()
+            .values
+            .values()
+            .filter(|value| value.is_saved())
+            .map(|value| value.hash)
+            .collect()
+    }
+
+    pub(super) async fn until_any_saved(&self) {
+        let mut states = self.0.state.subscribe();
+        let _ = states.wait_for(|state| state.values.values().any(|value| value.is_saved())).await;
+    }
+
+    pub(super) async fn changed(&self) {
+        let _ = self.0.state.subscribe().changed().await;
+    }
+
+    /// The date and the hash in a secret's record.
+    pub(super) fn wanted(&self, name: &str) -> Option<(Wall, Hash)> {
+        self.0.state.borrow().wanted.get(name).and_then(|wanted| Some((wanted.signed, wanted.hash?)))
+    }
+
+    /// None while a census runs in the background.
+    pub(super) fn refresh_turn(&self) -> Option<OwnedMutexGuard<()>> {
+        Arc::clone(&self.0.refresh).try_lock_owned().ok()
+    }
+
+    pub(super) fn cached(&self) -> std::sync::MutexGuard<'_, Option<Cached>> {
+        self.0.census.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Keeps a secret in memory for as long as what is returned.
@@ -238,7 +298,7 @@ impl Keyring {
     /// What this node is to keep and lacks.
     pub(super) fn missing(&self) -> BTreeMap<String, Hash> {
         let state = self.0.state.borrow();
-        let kept = state.wanted.iter().filter(|(_, wanted)| wanted.keep == Keep::Yes);
+        let kept = state.wanted.iter().filter(|(_, wanted)| wanted.keep == Keep::Yes && !wanted.is_withheld);
         let hashes = kept.filter_map(|(name, wanted)| Some((name.clone(), wanted.hash?)));
         hashes.filter(|(_, hash)| !state.values.contains_key(hash)).collect()
     }
@@ -246,7 +306,8 @@ impl Keyring {
     /// Whether it has the newest value; none if the secret is not set.
     pub(super) fn is_current(&self, name: &str) -> Option<bool> {
         let state = self.0.state.borrow();
-        Some(state.values.contains_key(&state.wanted.get(name)?.hash?))
+        let wanted = state.wanted.get(name).filter(|wanted| !wanted.is_withheld)?;
+        Some(state.values.contains_key(&wanted.hash?))
     }
 
     pub(super) fn value(&self, name: &str, hash: Hash) -> Option<Arc<Value>> {
@@ -261,10 +322,13 @@ impl Keyring {
         let _ =
             timeout(within, self.0.state.subscribe().wait_for(|state| state.served(name).is_some())).await;
         self.get(name).ok_or_else(|| match self.is_current(name) {
+            None if self.wanted(name).is_some() => {
+                format!("the key that set the secret {name} was revoked: `orbweave secret set {name}`")
+            }
             None => format!("the secret {name} is not set: `orbweave secret set {name}`"),
-            Some(_) => format!(
-                "no node in reach has the secret {name}: start the one that `orbweave secret ls` names, or set it again"
-            ),
+            Some(_) => {
+                format!("no node in reach has the secret {name}: start a node that had it, or set it again")
+            }
         })
     }
 
@@ -294,8 +358,8 @@ mod tests {
     }
 
     fn wanted(version: u64, text: &str, keep: Keep) -> BTreeMap<String, Wanted> {
-        [("token".to_owned(), Wanted { signed: Wall(version), hash: Some(value(version, text).hash), keep })]
-            .into()
+        let hash = Some(value(version, text).hash);
+        [("token".to_owned(), Wanted { signed: Wall(version), hash, keep, is_withheld: false })].into()
     }
 
     #[tokio::test]
@@ -320,12 +384,18 @@ mod tests {
         let hidden = keyring.hide(["token".to_owned()].iter(), "a line two, the first\n".into());
         assert_eq!(hidden, "a [secret], [secret]\n");
 
+        let mut withheld = wanted(2, second, Keep::Yes);
+        withheld.values_mut().for_each(|wanted| wanted.is_withheld = true);
+        keyring.follow(withheld).await;
+        assert_eq!((keyring.get("token"), files()), (None, 1));
+
         keyring.follow(wanted(2, second, Keep::IfSaved)).await;
+        assert_eq!(files(), 1, "a spare copy");
         let pin = keyring.pin("token");
-        keyring.follow(wanted(2, second, Keep::No)).await;
+        keyring.release(&keyring.value("token", value(2, second).hash).unwrap()).await;
         assert!(keyring.get("token").is_some());
         drop(pin);
-        keyring.follow(wanted(2, second, Keep::No)).await;
+        keyring.follow(wanted(2, second, Keep::IfSaved)).await;
         assert_eq!((keyring.get("token"), files()), (None, 0));
         assert!(
             Value::new("token".into(), Wall(1), value(1, "the first").hash, vec![0; 40].into()).is_none(),

@@ -1,9 +1,11 @@
 //! The secrets of the mesh on this node: [kept](keyring), [fetched and served](exchange) as
 //! [`orbweave_core::secrets`] decides.
 
+mod copies;
 mod exchange;
 mod keyring;
 
+pub use copies::{at_risk, copies, current_copies, last_copies};
 pub use exchange::serve;
 pub use keyring::Keyring;
 
@@ -13,7 +15,7 @@ use crate::api::secret::{SecretView, SetSecret};
 use futures::{StreamExt, stream};
 use keyring::{Value, Wanted};
 use orbweave_core::Node;
-use orbweave_core::secrets::Secret;
+use orbweave_core::secrets::{Secret, Stored};
 use orbweave_model::WorkloadName;
 use orbweave_model::uses::Uses;
 use orbweave_state::record::{Record, RecordKind};
@@ -34,9 +36,16 @@ const FETCHES_MAX: usize = 8;
 
 /// Keeps the keyring as the records want it, until the node stops.
 pub async fn watch(handle: NodeHandle) {
+    tokio::select! {
+        () = follow_records(&handle) => {}
+        _ = copies::maintain(&handle) => {}
+    }
+}
+
+async fn follow_records(handle: &NodeHandle) {
     let mut changes = handle.route_changes();
     let (mut fetching, mut task) = (BTreeMap::new(), JoinSet::new());
-    while review(&handle).await.is_some() {
+    while review(handle).await.is_some() {
         let missing = handle.keyring().missing();
         // What has arrived is no reason to begin anew with the rest.
         if missing.iter().any(|(name, hash)| fetching.get(name) != Some(hash)) {
@@ -56,10 +65,10 @@ pub async fn watch(handle: NodeHandle) {
 async fn review(handle: &NodeHandle) -> Option<()> {
     let _turn = handle.keyring().turn().await;
     let wanted = |node: &Node| {
-        let duties = node.secrets().duties(|origin| node.sees_alive(origin));
-        duties
-            .map(|(name, Secret { hash, .. }, signed, keep)| (name.to_owned(), Wanted { signed, hash, keep }))
-            .collect()
+        let wanted = |Stored { name, secret, signed, keep, revoked }| {
+            (name.to_owned(), Wanted { signed, hash: secret.hash, keep, is_withheld: revoked.is_some() })
+        };
+        node.secrets().stored().map(wanted).collect()
     };
     handle.keyring().follow(handle.ask(wanted).await?).await;
     Some(())
