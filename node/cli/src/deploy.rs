@@ -1,7 +1,8 @@
 //! `deploy` and `delete`: a new generation of a workload, signed by its operator.
 
 mod delete;
-mod shared;
+mod releases;
+pub mod shared;
 
 pub use delete::delete;
 
@@ -22,11 +23,11 @@ use orbweave_input::manifest::ManifestFile;
 use orbweave_model::uses::SharedName;
 use orbweave_model::{Hash, Hlc, MeshId, PublicKey, Wall, WorkloadName, limit};
 use orbweave_state::record::{Record, RecordKind};
-use orbweave_trust::{Release, SecretKey, Strict};
+use orbweave_trust::SecretKey;
+use releases::{read_release, same_component, still_good};
 use serde::Serialize;
 use std::collections::BTreeSet;
 use std::fmt::Display;
-use std::path::Path;
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -103,8 +104,6 @@ pub struct Source {
     pub workloads: Vec<Prepared>,
     /// Workloads of the application that the manifest names no more.
     pub dropped: Vec<WorkloadName>,
-    /// The shared stores that its workloads use.
-    pub owners: Vec<shared::Owner>,
 }
 
 /// Reads the manifest and its components, and signs a release where there is none that is
@@ -155,8 +154,7 @@ pub async fn prepare(client: &Client, dir: &StateDir, args: &SourceArgs) -> Resu
             }
         }
     }
-    let owners = shared::prepare(client, &workloads, &dropped).await?;
-    Ok(Source { application, workloads, dropped, owners })
+    Ok(Source { application, workloads, dropped })
 }
 
 async fn prepare_one(
@@ -223,24 +221,6 @@ async fn prepare_one(
     Ok(Prepared { bytes, status, known, spec, known_options, options, publisher, file, state })
 }
 
-/// The release that is deployed, if it is of this component and version, by this key, and
-/// good for longer than half of what a new one would be: what has not changed stays.
-fn still_good(
-    known: &WorkloadSpec,
-    publisher: &PublicKey,
-    file: &ManifestFile,
-    bytes: &[u8],
-) -> Option<Vec<u8>> {
-    let stated = Release::read(&known.release, &Strict).ok()?;
-    let good_until = Wall(output::now_ms()) + release::DEPLOY_LIFE / 2;
-    let same = stated.publisher == *publisher
-        && stated.name == file.manifest.metadata.name.as_str()
-        && stated.version == file.manifest.spec.version.0
-        && stated.blake3 == Hash::of(bytes)
-        && stated.expires > good_until;
-    same.then(|| known.release.clone())
-}
-
 /// What was deployed of an application.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -255,6 +235,7 @@ pub async fn run(client: &Client, dir: &StateDir, args: DeployArgs) -> Result<()
     // Before anything is made: without the key nothing would come of it.
     let operator = release::operator_key(dir, args.operator_key.as_deref())?;
     let source = prepare(client, dir, &args.source).await?;
+    let owners = shared::prepare(client, &source.workloads, &source.dropped).await?;
     // All components are here before anything of an application changes.
     for prepared in &source.workloads {
         if let Some(key) = prepared.publisher {
@@ -264,7 +245,7 @@ pub async fn run(client: &Client, dir: &StateDir, args: DeployArgs) -> Result<()
         hand_in(client, prepared.bytes.clone()).await?;
     }
     mentions::warn_of_missing(client, &source.workloads).await;
-    for owner in source.owners.iter().filter(|owner| !owner.is_unchanged) {
+    for owner in owners.iter().filter(|owner| !owner.is_unchanged) {
         let status: Status = client.get("/v1/status").await?;
         submit_with(client, &operator, status.mesh, owner.name.owner(), (&owner.spec, &owner.options))
             .await?;
@@ -360,48 +341,6 @@ fn topics_in_words(options: &WorkloadOptions) -> String {
 /// A number of replicas in words.
 pub fn replicas(count: u32) -> String {
     if count == 1 { "1 replica".to_owned() } else { format!("{count} replicas") }
-}
-
-fn read_release(path: &Path) -> Result<Vec<u8>, Failure> {
-    let failed = |e: std::io::Error| {
-        Failure::new(format!("cannot read the release {}: {e}", path.display()))
-            .fix("make one with `orbweave sign`, or leave it out and `deploy` signs")
-    };
-    let size = std::fs::metadata(path).map_err(failed)?.len();
-    if size > limit::RELEASE_BYTES_MAX as u64 {
-        return Err(Failure::new(format!("{} is too large to be a release", path.display())));
-    }
-    std::fs::read(path).map_err(failed)
-}
-
-/// Whether a release is about what the manifest names: otherwise it would be refused by
-/// every node, or run under the name of another.
-fn same_component(release: &[u8], path: &Path, file: &ManifestFile, bytes: &[u8]) -> Result<(), Failure> {
-    let path = path.display();
-    let stated = Release::read(release, &Strict)
-        .map_err(|e| Failure::new(format!("{path}: {e}")).fix("make one with `orbweave sign`"))?;
-    let (name, version) = (&file.manifest.metadata.name, &file.manifest.spec.version.0);
-    let hash = Hash::of(bytes);
-    let differs = |what: &str, release: &str, manifest: &str| {
-        Err(Failure::new(format!(
-            "{path} is a release of {what} {release}, but the manifest's is {manifest}"
-        ))
-        .fix(if file.manifest.spec.uses.files.is_empty() {
-            "give the release of this component, or leave it out and `deploy` signs one"
-        } else {
-            "sign it with the files that travel with it (`orbweave sign --file PATH=FILE`), or leave it out"
-        }))
-    };
-    if stated.name != name.as_str() {
-        return differs("the name", &stated.name, name.as_str());
-    }
-    if stated.version != *version {
-        return differs("the version", &stated.version, version);
-    }
-    if stated.blake3 != hash {
-        return differs("the component (BLAKE3)", &stated.blake3.to_string(), &hash.to_string());
-    }
-    Ok(())
 }
 
 pub async fn hand_in(client: &Client, bytes: Bytes) -> Result<Hash, Failure> {

@@ -3,7 +3,7 @@
 
 use super::args::PlanArgs;
 use super::changes::{self, Change};
-use super::deploy::{Source, prepare};
+use super::deploy::{Source, prepare, shared};
 use super::failure::Failure;
 use super::output::{self, Format, Paint, cell, table};
 use super::{mentions, rollout, uses};
@@ -75,7 +75,8 @@ pub async fn misgivings(client: &Client, name: &WorkloadName, spec: &WorkloadSpe
 }
 
 async fn ask(client: &Client, dir: &StateDir, args: &PlanArgs) -> Result<ToldAll, Failure> {
-    let Source { application, workloads, dropped, mut owners } = prepare(client, dir, &args.source).await?;
+    let Source { application, workloads, dropped } = prepare(client, dir, &args.source).await?;
+    let mut owners = shared::prepare(client, &workloads, &dropped).await?;
     mentions::warn_of_missing(client, &workloads).await;
     let mut told = Vec::new();
     for prepared in &workloads {

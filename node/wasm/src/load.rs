@@ -28,6 +28,10 @@ pub(crate) struct Wanted<'a> {
 }
 
 impl Loader {
+    pub(crate) fn store(&self) -> &Store {
+        &self.store
+    }
+
     pub(crate) fn new(config: RuntimeConfig, store: Store) -> Self {
         Self { config, store: Arc::new(store), compiles: Semaphore::new(limit::COMPILES_MAX) }
     }
@@ -39,6 +43,7 @@ impl Loader {
         open: impl Fn(&[u8]) -> wasmtime::Result<T> + Clone + Send + 'static,
     ) -> Result<(T, bool), LoadError> {
         let Wanted { key, component, .. } = wanted;
+        self.store.note_key(component, key);
         let store = Arc::clone(&self.store);
         let cache = blocking(component, move || store.open()).await?;
         let failed = |why: String| LoadError::Compiler { component, why };

@@ -18,6 +18,7 @@ use crate::service::{Given, Service};
 use crate::ticker::Ticker;
 use crate::{grant, imports, limit, sockets};
 use orbweave_model::Hash;
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -173,6 +174,13 @@ impl Runtime {
         while self.instances.available_permits() < self.instances_max as usize {
             tokio::time::sleep(LOOKS_FOR_THE_LAST).await;
         }
+    }
+
+    /// Marks the compiled forms of `live` components as used, and removes from the cache those that no node has
+    /// used for `unused_for`. Blocks on file I/O.
+    #[doc(hidden)]
+    pub fn reclaim_cache(&self, live: &BTreeSet<Hash>, unused_for: Duration) {
+        self.loader.store().reclaim(live, unused_for);
     }
 
     /// Links a component to what this host grants. Its instances begin with its calls.

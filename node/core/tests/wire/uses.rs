@@ -4,8 +4,9 @@ use super::newer;
 use minicbor::{Decode, Encode};
 use orbweave_core::migration::{Ledger, Member, Phase, Progress, Report};
 use orbweave_core::secrets::{Request, Secret};
+use orbweave_core::workload::WorkloadOptions;
 use orbweave_golden::pinned;
-use orbweave_model::uses::{Migration, MigrationStage, SecretUse, StoreUse, Uses};
+use orbweave_model::uses::{ContainerUse, Migration, MigrationStage, SecretUse, StoreUse, Uses};
 use orbweave_model::wire::{decode_open, encode};
 use orbweave_model::{Hash, NodeId};
 use std::fmt::Debug;
@@ -55,4 +56,14 @@ fn migrations_are_as_they_always_were() {
     let stage = MigrationStage::Copy;
     uses.migration = Some(Migration { id: 7, store: "s".into(), to, copies: true, overwrites: false, stage });
     pin("uses-migration", uses);
+}
+
+#[test]
+fn shared_stores_and_across_zones_keep_their_encoding() {
+    let (mut uses, name) = (Uses::default(), "shared:orders.team".parse().unwrap());
+    uses.stores.insert("s".into(), StoreUse::of_shared(&name));
+    uses.containers.insert("c".into(), ContainerUse::of_shared(&name));
+    let mut options = WorkloadOptions::default();
+    (options.uses, options.across_zones) = (Some(uses), Some(true));
+    pin("options-shared-stores", options);
 }

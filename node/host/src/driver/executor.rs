@@ -153,10 +153,14 @@ async fn report(handle: &NodeHandle, instance: InstanceId, event: ExecutorEvent)
 /// The bytes are checked against the release, the compiled code against its MAC.
 pub async fn load(runtime: &Runtime, handle: &NodeHandle, release: &Release) -> Result<Loaded, String> {
     let hash = release.statement().blake3;
-    let bytes = handle.net().blob(hash).await.map_err(|e| {
-        format!("component {} cannot be read: it is damaged on this node's disk ({e}); remove the node's blobs folder and start it again", hash.short())
+    let bytes =
+        handle.net().blob(hash).await.map_err(|e| format!("cannot read component {}: {e}", hash.short()))?;
+    let bytes = bytes.ok_or_else(|| {
+        format!(
+            "component {} is missing or damaged on this node's disk; it will be fetched again",
+            hash.short()
+        )
     })?;
-    let bytes = bytes.ok_or_else(|| format!("component {} is not here any more", hash.short()))?;
     let release = release.clone();
     let checked = tokio::task::spawn_blocking(move || release.check_component(&bytes[..]))
         .await
