@@ -7,6 +7,8 @@
 
 mod lasting;
 mod pieces;
+mod reclaim;
+mod sweeper;
 
 pub use pieces::BlobPieces;
 
@@ -26,10 +28,11 @@ use iroh_blobs::protocol::{
 };
 use iroh_blobs::provider::events::EventSender;
 use iroh_blobs::store::fs::FsStore;
-use iroh_blobs::store::fs::options::PathOptions;
+use iroh_blobs::store::fs::options::Options;
 use iroh_blobs::{HashAndFormat, get, provider};
 use lasting::LastingStore;
 use orbweave_model::{Hash, NodeId};
+use reclaim::{Integrity, LastUses};
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
@@ -44,11 +47,12 @@ const BLOB_PRIORITY: i32 = -1;
 /// The most that one read is trusted to be given a buffer for at once.
 const READ_BYTES_MAX: usize = 64 * 1024;
 
-/// The node's blobs. None is ever deleted. One that was damaged on disk counts as complete: it is
-/// neither served nor fetched again until its file is removed by hand.
+/// The node's blobs.
 pub(crate) struct BlobStore {
     store: LastingStore,
-    paths: PathOptions,
+    options: Options,
+    last_uses: LastUses,
+    integrity: Arc<Integrity>,
     counts: Arc<Counts>,
     serves: Semaphore,
     fetches: Semaphore,
@@ -58,9 +62,16 @@ pub(crate) struct BlobStore {
 
 impl BlobStore {
     pub(crate) async fn open(dir: &Path, counts: Arc<Counts>) -> Result<Self, NetError> {
+        let (store, options) = (LastingStore::open(dir).await.map_err(NetError::Blobs)?, Options::new(dir));
+        // Imports that a crash interrupted.
+        for entry in std::fs::read_dir(&options.path.temp_path).into_iter().flatten().flatten() {
+            let _ = std::fs::remove_file(entry.path());
+        }
         Ok(Self {
-            store: LastingStore::open(dir).await.map_err(NetError::Blobs)?,
-            paths: PathOptions::new(dir),
+            store,
+            options,
+            last_uses: LastUses::default(),
+            integrity: Arc::default(),
             counts,
             serves: Semaphore::new(BLOB_SERVES_MAX),
             fetches: Semaphore::new(BLOB_FETCHES_MAX),
@@ -69,7 +80,7 @@ impl BlobStore {
     }
 
     pub(crate) async fn add(&self, bytes: Bytes) -> Result<Hash, NetError> {
-        // Asked for first, which opens a store that ended anew.
+        // This reopens a failed store and deletes a damaged copy.
         self.has(Hash::of(&bytes)).await.map_err(NetError::Blobs)?;
         let store = self.store.now();
         let added = store.blobs().add_bytes(bytes).temp_tag().await;
@@ -82,8 +93,11 @@ impl BlobStore {
     /// A complete blob outlives a power cut from now on. The store itself syncs its index alone,
     /// which holds small blobs; larger ones are files.
     async fn make_durable(&self, store: &FsStore, hash: Hash) -> Result<(), String> {
-        let (data, proof) = (self.paths.data_path(&native(hash)), self.paths.outboard_path(&native(hash)));
-        let folder = self.paths.data_path.clone();
+        self.touch(hash).await;
+        self.integrity.mark_verified(hash);
+        let paths = &self.options.path;
+        let (data, proof) = (paths.data_path(&native(hash)), paths.outboard_path(&native(hash)));
+        let folder = paths.data_path.clone();
         let sync = move || {
             for path in [data, proof, folder] {
                 match File::open(&path) {
@@ -100,14 +114,31 @@ impl BlobStore {
     }
 
     pub(crate) async fn get(&self, hash: Hash) -> Result<Option<Bytes>, NetError> {
-        if !self.has(hash).await.map_err(NetError::Blobs)? {
+        self.touch(hash).await;
+        if !self.is_complete(hash).await.map_err(NetError::Blobs)? {
             return Ok(None);
         }
-        let bytes = self.store.now().blobs().get_bytes(native(hash)).await;
-        bytes.map(Some).map_err(|e| NetError::Blobs(e.to_string()))
+        let error = match self.store.now().blobs().get_bytes(native(hash)).await {
+            Ok(bytes) => return Ok(Some(bytes)),
+            Err(error) => NetError::Blobs(error.to_string()),
+        };
+        self.integrity.mark_suspect(hash);
+        if self.has(hash).await.map_err(NetError::Blobs)? { Err(error) } else { Ok(None) }
     }
 
+    /// Whether a blob is complete and intact. It is verified once after a start, and again after a failed read.
     pub(crate) async fn has(&self, hash: Hash) -> Result<bool, String> {
+        self.touch(hash).await;
+        let is_complete = self.is_complete(hash).await?;
+        if !is_complete || self.integrity.is_verified(hash) {
+            return Ok(is_complete);
+        }
+        let turn = self.turn(hash);
+        let _turn = turn.lock().await;
+        self.verify(hash).await
+    }
+
+    async fn is_complete(&self, hash: Hash) -> Result<bool, String> {
         Ok(matches!(self.store.status(native(hash)).await?, BlobStatus::Complete { .. }))
     }
 
@@ -141,12 +172,11 @@ impl BlobStore {
     ) -> Result<(), String> {
         let read = timeout(BLOB_STALL_MAX, Request::read_async(&mut Received(&mut recv))).await;
         let (request, _) = read.map_err(|_| "no request came")?.map_err(|e| e.to_string())?;
-        let request = match request {
+        let (hash, request) = match request {
             Request::Get(request)
                 if request.ranges.is_blob() && gate.may_get(link.peer, Hash(*request.hash.as_bytes())) =>
             {
-                self.store.status(request.hash).await?;
-                request
+                (Hash(*request.hash.as_bytes()), request)
             }
             _ => {
                 count(&self.counts.blobs_denied);
@@ -154,9 +184,14 @@ impl BlobStore {
                 return Err("denied".to_owned());
             }
         };
+        let is_complete = self.is_complete(hash).await?;
         let id = link.connection.stable_id() as u64;
         let pair = provider::StreamPair::new(id, Received(recv), Sent(send), EventSender::DEFAULT);
-        provider::handle_get(pair, (*self.store.now()).clone(), request).await.map_err(|e| format!("{e:#}"))
+        let served = provider::handle_get(pair, (*self.store.now()).clone(), request).await;
+        if served.is_err() && is_complete {
+            self.integrity.mark_suspect(hash);
+        }
+        served.map_err(|e| format!("{e:#}"))
     }
 
     /// Tries the providers in turn until the blob is complete.
@@ -168,7 +203,8 @@ impl BlobStore {
     ) -> Result<(), FetchError> {
         let turn = self.turn(hash);
         let _turn = turn.lock().await;
-        if self.has(hash).await.map_err(FetchError::Store)? {
+        self.touch(hash).await;
+        if self.verify(hash).await.map_err(FetchError::Store)? {
             return Ok(());
         }
         let mut tried = Vec::new();
@@ -218,14 +254,20 @@ impl BlobStore {
                 None => return Err(failed("the transfer ended without a result")),
             }
         }
-        match self.has(hash).await {
+        match self.is_complete(hash).await {
             Ok(true) => Ok(()),
             Ok(false) => Err(failed("the provider has only a part of it")),
             Err(why) => Err(failed(why)),
         }
     }
 
-    /// The lock of this blob's fetch.
+    /// The blobs that are being fetched or verified.
+    fn fetching(&self) -> Vec<Hash> {
+        let under_way = self.under_way.lock().unwrap_or_else(PoisonError::into_inner);
+        under_way.iter().filter(|(_, turn)| turn.strong_count() > 0).map(|(hash, _)| *hash).collect()
+    }
+
+    /// The lock of this blob's fetch and verification.
     fn turn(&self, hash: Hash) -> Arc<tokio::sync::Mutex<()>> {
         let mut under_way = self.under_way.lock().unwrap_or_else(PoisonError::into_inner);
         under_way.retain(|_, turn| turn.strong_count() > 0);

@@ -319,7 +319,20 @@ impl Net {
         self.shared.blobs.get(hash).await
     }
 
-    /// Whether a blob is here, completely.
+    /// Deletes the blobs that were neither in `live` nor used for `grace`, and returns their number. Call it
+    /// regularly: a blob's grace period starts at the last call that had it in `live`, or at the first call.
+    #[doc(hidden)]
+    pub async fn collect_blobs(&self, live: &BTreeSet<Hash>, grace: Duration) -> Result<usize, NetError> {
+        self.shared.blobs.collect(live, grace).await.map_err(NetError::Blobs)
+    }
+
+    /// The blobs that were deleted as damaged and are not replaced yet, with their sizes.
+    #[doc(hidden)]
+    pub async fn damaged_blobs(&self) -> BTreeMap<Hash, u64> {
+        self.shared.blobs.damaged().await
+    }
+
+    /// Whether a blob is here, complete and intact. A damaged one is deleted, so that it can be fetched again.
     pub async fn has_blob(&self, hash: Hash) -> Result<bool, NetError> {
         self.shared.blobs.has(hash).await.map_err(NetError::Blobs)
     }

@@ -9,6 +9,7 @@
 //! appears whole or not at all, nobody removes what he did not find abandoned, and what
 //! is read goes on being read after it was removed.
 
+mod reclaim;
 mod shared;
 mod store;
 mod turn;

@@ -1,8 +1,10 @@
 //! The store of iroh-blobs, for as long as the node runs. Its index ends for good after one write
 //! that failed, as on a full disk, and then no blob can be read either: so it is opened anew.
 
+use super::sweeper::Sweeper;
 use iroh_blobs::api::blobs::BlobStatus;
 use iroh_blobs::store::fs::FsStore;
+use iroh_blobs::store::fs::options::Options;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -12,7 +14,7 @@ const PAUSE: Duration = Duration::from_secs(1);
 
 pub(super) struct LastingStore {
     dir: PathBuf,
-    store: Mutex<FsStore>,
+    store: Mutex<(FsStore, Sweeper)>,
     /// When it was last tried to open it anew; one does so at a time.
     tried: tokio::sync::Mutex<Option<Instant>>,
 }
@@ -26,7 +28,17 @@ impl LastingStore {
     /// The store as it is now. What was written to it is durable by its own word alone, and not by
     /// that of one that was opened later.
     pub fn now(&self) -> FsStore {
-        self.store.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.store.lock().unwrap_or_else(PoisonError::into_inner).0.clone()
+    }
+
+    /// The garbage collector of the current store.
+    pub fn sweeper(&self) -> Sweeper {
+        self.store.lock().unwrap_or_else(PoisonError::into_inner).1.clone()
+    }
+
+    /// Reopens the store if it has failed.
+    pub async fn revive(&self) -> Result<(), String> {
+        self.status(iroh_blobs::Hash::from_bytes([0; 32])).await.map(drop)
     }
 
     /// What the store has of a blob; it is opened anew if it has ended.
@@ -48,15 +60,18 @@ impl LastingStore {
             return Err("it ended when a write failed, and is opened anew in a moment".to_owned());
         }
         *tried = Some(Instant::now());
-        let store = load(&self.dir).await?;
+        let (store, sweeper) = load(&self.dir).await?;
         tracing::info!("the blob store is open again");
-        *self.store.lock().unwrap_or_else(PoisonError::into_inner) = store.clone();
+        *self.store.lock().unwrap_or_else(PoisonError::into_inner) = (store.clone(), sweeper);
         Ok(store)
     }
 }
 
-async fn load(dir: &Path) -> Result<FsStore, String> {
-    FsStore::load(dir).await.map_err(|e| format!("it cannot be opened at {}: {e:#}", dir.display()))
+async fn load(dir: &Path) -> Result<(FsStore, Sweeper), String> {
+    let (sweeper, gc) = Sweeper::new();
+    let options = Options { gc: Some(gc), ..Options::new(dir) };
+    let store = FsStore::load_with_opts(dir.join("blobs.db"), options).await;
+    Ok((store.map_err(|e| format!("it cannot be opened at {}: {e:#}", dir.display()))?, sweeper))
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! Blobs that need not fit into memory: taken in and given out a piece at a time.
 
+use super::reclaim::Integrity;
 use super::{BlobStore, native};
 use crate::NetError;
 use bytes::Bytes;
@@ -10,6 +11,7 @@ use orbweave_model::Hash;
 use std::io;
 use std::ops::Range;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use tokio::sync::mpsc;
 
@@ -35,8 +37,7 @@ impl BlobStore {
         &self,
         pieces: impl Stream<Item = io::Result<Bytes>> + Send + Sync + 'static,
     ) -> Result<Hash, NetError> {
-        // Asked first, which opens a store that ended anew.
-        self.has(Hash([0; 32])).await.map_err(NetError::Blobs)?;
+        self.store.revive().await.map_err(NetError::Blobs)?;
         let store = self.store.now();
         let added = store.blobs().add_stream(pieces).await;
         let tag = added.temp_tag().await.map_err(|e| NetError::Blobs(e.to_string()))?;
@@ -48,10 +49,11 @@ impl BlobStore {
     pub(crate) fn pieces(&self, hash: Hash, range: Range<u64>) -> BlobPieces {
         let (sender, receiver) = mpsc::channel(PIECES_AHEAD);
         let blobs = self.store.now().blobs().clone();
+        let integrity = Arc::clone(&self.integrity);
         if !range.is_empty() {
             tokio::spawn(async move {
                 // Whoever reads is gone, or has been told why there is no more.
-                let _ = send(&blobs, hash, range, &sender).await;
+                let _ = send(&blobs, &integrity, hash, range, &sender).await;
             });
         }
         BlobPieces(receiver)
@@ -60,6 +62,7 @@ impl BlobStore {
 
 async fn send(
     blobs: &Blobs,
+    integrity: &Integrity,
     hash: Hash,
     range: Range<u64>,
     to: &mpsc::Sender<io::Result<Bytes>>,
@@ -70,7 +73,10 @@ async fn send(
     while let Some(item) = items.next().await {
         let leaf = match item {
             EncodedItem::Leaf(leaf) => leaf,
-            EncodedItem::Error(error) => return to.send(Err(io::Error::other(error.to_string()))).await,
+            EncodedItem::Error(error) => {
+                integrity.mark_suspect(hash);
+                return to.send(Err(io::Error::other(error.to_string()))).await;
+            }
             EncodedItem::Size(_) | EncodedItem::Parent(_) | EncodedItem::Done => continue,
         };
         // Whole chunks come, and the range may begin and end within one.

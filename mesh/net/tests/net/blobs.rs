@@ -5,7 +5,10 @@ use bytes::Bytes;
 use futures::StreamExt;
 use orbweave_model::Hash;
 use orbweave_net::FetchError;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 const SIZE: usize = 8 * 1024 * 1024;
 
@@ -120,4 +123,66 @@ async fn a_blob_goes_in_and_out_in_pieces_each_verified() {
     std::fs::write(&file, rotten).expect("written");
     assert!(read(0..all).await.is_err());
     assert!(read(0..1_000).await.is_ok(), "the rest of it is as it was");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_blob_is_deleted_only_after_it_was_neither_live_nor_used_for_the_grace_period() {
+    let node = start(1).await;
+    let grace = Duration::from_secs(1);
+    let mut hashes = Vec::new();
+    for (seed, size) in [(1, 100_000), (2, 100_000), (3, 100_000), (4, 100)] {
+        hashes.push(node.net.add_blob(vec![seed; size].into()).await.expect("added"));
+    }
+    let file = |hash: Hash| node.dir.path().join(format!("data/{hash}.data"));
+    let orphan = file(Hash([9; 32]));
+    std::fs::write(&orphan, "not in the index").expect("written");
+    let live = BTreeSet::from([hashes[0]]);
+    assert_eq!(node.net.collect_blobs(&BTreeSet::new(), 60 * grace).await.expect("collected"), 0);
+    assert!(orphan.exists());
+
+    tokio::time::sleep(grace).await;
+    assert!(node.net.has_blob(hashes[1]).await.expect("asked"));
+    assert_eq!(node.net.collect_blobs(&live, grace).await.expect("collected"), 2);
+    // The first was live a moment ago.
+    assert_eq!(node.net.collect_blobs(&BTreeSet::new(), grace).await.expect("collected"), 0);
+    for (hash, is_kept) in hashes.iter().zip([true, true, false, false]) {
+        assert_eq!(node.net.has_blob(*hash).await.expect("asked"), is_kept);
+        assert_eq!(file(*hash).exists(), is_kept);
+    }
+    assert!(!orphan.exists());
+
+    node.net.add_blob(vec![3; 100_000].into()).await.expect("added again");
+    assert!(node.net.blob(hashes[2]).await.expect("read").is_some());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_provider_notices_its_damaged_blob_and_can_fetch_it_again() {
+    let (mut a, mut b) = (start(1).await, start(2).await);
+    link(&mut a, &mut b).await;
+    let damages: [fn(&Path, &Path); 4] = [
+        |data, _| std::fs::write(data, vec![0; SIZE]).expect("overwritten"),
+        |data, _| std::fs::write(data, "short").expect("truncated"),
+        |data, _| std::fs::remove_file(data).expect("removed"),
+        |_, tree| std::fs::remove_file(tree).expect("removed"),
+    ];
+    for (seed, damage) in (0..).zip(damages) {
+        let (bytes, size) = (content(seed), SIZE as u64);
+        let hash = b.net.add_blob(bytes.clone()).await.expect("added");
+        // The store keeps the files of a blob open until it is idle.
+        b.net.collect_blobs(&BTreeSet::new(), Duration::MAX).await.expect("collected");
+        let data = b.dir.path().join(format!("data/{hash}.data"));
+        damage(&data, &data.with_extension("obao4"));
+        a.net.fetch_blob(hash, size, &[b.id]).await.expect_err("damaged");
+        let noticed = async {
+            while b.net.damaged_blobs().await != BTreeMap::from([(hash, size)]) {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+        };
+        tokio::time::timeout(common::DEADLINE, noticed).await.expect("noticed");
+
+        a.net.add_blob(bytes.clone()).await.expect("added");
+        b.net.fetch_blob(hash, size, &[a.id]).await.expect("fetched again");
+        assert!(b.net.blob(hash).await.expect("read") == Some(bytes), "damage {seed}");
+        assert!(b.net.damaged_blobs().await.is_empty());
+    }
 }

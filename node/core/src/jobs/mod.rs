@@ -16,6 +16,7 @@ use crate::job::message::{JobMessage, StewardMessage};
 use crate::jobs::view::View;
 use orbweave_model::{Hash, NodeId, Wall, WorkloadName};
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 /// All that a node has to do with jobs.
 #[derive(Debug, Default)]
@@ -27,9 +28,22 @@ pub(crate) struct Jobs {
     gone: BTreeMap<WorkloadName, Wall>,
     /// Conclusions that wait for the output of their batch, by its hash.
     incoming: BTreeMap<Hash, Vec<steward::Incoming>>,
+    /// How long this node must have known an expired job before it deletes the job. None for the default.
+    grace: Option<Duration>,
 }
 
 impl Jobs {
+    pub fn set_grace(&mut self, grace: Duration) {
+        self.grace = Some(grace);
+    }
+
+    /// The components, inputs and outputs of the jobs that this node coordinates or submits.
+    pub fn blobs(&self) -> impl Iterator<Item = Hash> {
+        let submitted = self.submissions.values().flat_map(|submission| submission.blobs.iter().copied());
+        let coordinated = self.stewarded.values().flat_map(steward::Steward::blobs);
+        coordinated.chain(submitted).chain(self.incoming.keys().copied())
+    }
+
     pub fn handle_message(&mut self, ctx: &mut Context, view: &View<'_>, from: NodeId, message: JobMessage) {
         match message {
             JobMessage::Take(ticket) => self.on_take(ctx, view, from, &ticket),

@@ -153,7 +153,7 @@ impl Steward {
     }
 
     /// The blobs that it keeps for the job.
-    fn blobs(&self) -> BTreeSet<Hash> {
+    pub fn blobs(&self) -> BTreeSet<Hash> {
         let component = self.release.iter().map(|release| release.statement().blake3);
         let outputs = self.registers.values().filter_map(|register| match &register.conclusion {
             Conclusion::Ran(receipt) => Receipt::peek(receipt).map(|receipt| receipt.output.hash),

@@ -78,6 +78,8 @@ pub(crate) struct Submission {
     follows: bool,
     since: Mono,
     asked: Mono,
+    /// The component and inputs, which the coordinators fetch from this node.
+    pub blobs: Vec<Hash>,
 }
 
 impl Jobs {
@@ -95,10 +97,10 @@ impl Jobs {
         let now = ctx.now.mono;
         let tickets = vec![Ticket::new(&ticket, &spec)];
         let follows = !spec.cancelled;
-        self.submissions.insert(id, Submission { name, tickets, follows, since: now, asked: now });
-        // Its stewards fetch them from here.
-        ctx.share(release.statement().blake3, true);
-        spec.inputs.iter().for_each(|pack| ctx.share(pack.hash, true));
+        let inputs = spec.inputs.iter().map(|pack| pack.hash);
+        let blobs: Vec<Hash> = std::iter::once(release.statement().blake3).chain(inputs).collect();
+        blobs.iter().for_each(|hash| ctx.share(*hash, true));
+        self.submissions.insert(id, Submission { name, tickets, follows, since: now, asked: now, blobs });
         let is_alive = |steward: &NodeId| view.others.state(*steward) == MemberState::Alive;
         let first = spec.stewards.iter().position(is_alive).filter(|_| follows);
         self.ask_stewards(ctx, id, 0, first.map_or(spec.stewards.len(), |first| first + 1));

@@ -37,6 +37,18 @@ impl Node {
     /// Makes a node of what it is and of what its disk gave back. Its records
     /// (who it is, what it holds) are said once they were reported durable.
     pub fn new(config: NodeConfig, restored: Restored, now: Now) -> Result<Self, StartError> {
+        Self::with_entries(config, restored, &mut std::iter::empty(), now)
+    }
+
+    /// Like [`Node::new`], with more entries after those of `restored`. They are decoded one at a time, so the
+    /// stored data is never in memory twice.
+    #[doc(hidden)]
+    pub fn with_entries(
+        config: NodeConfig,
+        restored: Restored,
+        entries: &mut dyn Iterator<Item = Vec<u8>>,
+        now: Now,
+    ) -> Result<Self, StartError> {
         let me = config.key.node_id();
         let (mesh, genesis) = Genesis::verify(&config.genesis, None, &*config.check)?;
         let mut authority = Authority::new(mesh, genesis);
@@ -129,6 +141,9 @@ impl Node {
             partition: PartitionDetector::new(now.mono),
             leases: Leases::new(now.mono, own.loss.clone()),
             registers,
+            voters: Default::default(),
+            remote_voters: Default::default(),
+            released: Default::default(),
             membership,
             links: Links::new(now.mono),
             zones: Zones::new(config.timing),
@@ -148,7 +163,7 @@ impl Node {
         };
         node.load(records);
         node.restore_votes();
-        node.restore_entries(&restored.entries);
+        node.restore_entries(&mut restored.entries.into_iter().chain(entries));
         // Most nodes come back where they were.
         node.links
             .set_coordinate(node.nodes.get(&me).and_then(|before| before.coordinate).unwrap_or_default());

@@ -241,6 +241,21 @@ impl Worker {
         receipts.filter_map(|receipt| Some(Receipt::peek(receipt)?.output.hash))
     }
 
+    /// The components, inputs and outputs of the batches that this node runs or forwards.
+    pub fn blobs(&self, ctx: &Context) -> BTreeSet<Hash> {
+        let mut blobs: BTreeSet<Hash> = self.outputs().collect();
+        let mut jobs = BTreeSet::new();
+        for ((name, number), batch) in &self.batches {
+            let Some(known) = self.known.get(name) else { continue };
+            let inputs = known.spec.inputs.get(*number as usize).into_iter().chain(&batch.written);
+            blobs.extend(inputs.map(|pack| pack.hash));
+            if jobs.insert(name) {
+                blobs.extend(Release::read(&known.spec.release, &*ctx.check).map(|release| release.blake3));
+            }
+        }
+        blobs
+    }
+
     /// Resources of running batches. No quota counts them.
     pub fn in_use(&self) -> Resources {
         let running = self.batches.iter().filter(|(_, batch)| batch.receipt.is_none() && batch.width > 0);

@@ -33,6 +33,7 @@ pub mod network;
 mod objects;
 mod options;
 mod queues;
+mod reclaim;
 mod relay;
 mod routes;
 mod secrets;
@@ -63,7 +64,7 @@ use futures::future::BoxFuture;
 use gate::NodeGate;
 use handle::Parts;
 use network::Network;
-use orbweave_core::{Node, NodeConfig, StartError, WireVersion};
+use orbweave_core::{NodeConfig, StartError, WireVersion};
 use orbweave_ingress::certificate::CertificateError;
 use orbweave_ingress::tls::Tls;
 use orbweave_model::{Now, Wall};
@@ -182,7 +183,7 @@ pub fn serve_admin(
 }
 
 async fn run_node(
-    Setup { links, compile, policy, folders, scratch_bytes, network, replace_after, reclaim_after: _ }: Setup,
+    Setup { links, compile, policy, folders, scratch_bytes, network, replace_after, reclaim_after }: Setup,
     dir: StateDir,
     options: UpOptions,
     ready: oneshot::Sender<NodeHandle>,
@@ -192,7 +193,7 @@ async fn run_node(
     let genesis = dir.read(&dir.genesis())?;
     let certificate = dir.read(&dir.certificate())?;
     let (mesh, document) = Genesis::verify(&genesis, None, &Strict)?;
-    let (storage, restored) = Storage::open(&dir.database())?;
+    let (storage, restored) = Storage::open_without_entries(&dir.database())?;
     let store_file = StoreFile::at(&dir.database())?;
     let runtime = compiling::runtime(&dir, &key, compile)?;
     let mut provide = orbweave_providers::Options::default();
@@ -233,7 +234,9 @@ async fn run_node(
         timing: Timing::default(),
         check: Arc::new(Strict),
     };
-    let mut node = Node::new(config, restored, now)?;
+    let mut node = storage.start_node(config, restored, now)?;
+    let reclaim_after = reclaim_after.unwrap_or(reclaim::GRACE_DEFAULT);
+    node.set_reclaim_after(reclaim_after);
     if let Some(delay) = replace_after {
         node.set_replace_after(delay);
     }
@@ -293,6 +296,7 @@ async fn run_node(
         let _ = inbox.send(Message::Input(input)).await;
     }
     let writer = Writer::spawn(storage, store_file);
+    reclaim::start(&handle, Arc::clone(&runtime), reclaim_after);
     let actor = Actor::new(node, handle.clone(), writer, runtime, clock).map_err(DriverError::Thread)?;
     let ingress = tokio::spawn(front::serve_front(handle.clone(), front));
     let port_mapping = network::start(&handle, mesh_address);

@@ -1,6 +1,7 @@
 //! The store on disk (redb): records by identity, and what the node must know of
 //! itself. A batch is one transaction, durable before it is reported.
 
+mod compaction;
 mod log;
 mod place;
 mod waiting;
@@ -9,9 +10,10 @@ mod writer;
 pub use place::StoreFile;
 pub use writer::{Progress, Refusal, Writer};
 
-use super::disk;
+use super::{DriverError, disk};
 use orbweave_core::io::Write;
-use orbweave_core::{Restored, STORE_ENTRIES};
+use orbweave_core::{Node, NodeConfig, Restored, STORE_ENTRIES};
+use orbweave_model::Now;
 use redb::{Builder, Database, ReadableDatabase, ReadableTable, StorageBackend, TableDefinition};
 use std::path::{Path, PathBuf};
 
@@ -69,13 +71,34 @@ pub struct Storage {
 impl Storage {
     /// Opens or creates the store, repairs what a crash left, and reads everything.
     pub fn open(path: &Path) -> Result<(Self, Restored), StorageError> {
+        Self::open_without_entries(path)?.0.read_all()
+    }
+
+    /// Like [`Storage::open`], but leaves out the entries, which hold the data of workloads and can be large.
+    #[doc(hidden)]
+    pub fn open_without_entries(path: &Path) -> Result<(Self, Restored), StorageError> {
         let failed = |why: String| StorageError::Open { path: path.to_owned(), why };
         disk::room_to_start(folder_of(path)).map_err(failed)?;
         if !path.exists() {
             Self::create(path).map_err(|e| failed(e.to_string()))?;
         }
-        let database = builder().open(path);
-        Self::read(database.map_err(|e| failed(e.to_string()))?)
+        let storage = Self::with_tables(builder().open(path).map_err(|e| failed(e.to_string()))?)?;
+        let restored = storage.read_without_entries()?;
+        Ok((storage, restored))
+    }
+
+    /// Creates the node from the result of [`Storage::open_without_entries`], streaming the entries into it.
+    pub(super) fn start_node(
+        &self,
+        config: NodeConfig,
+        restored: Restored,
+        now: Now,
+    ) -> Result<Node, DriverError> {
+        let snapshot = self.database.begin_read().map_err(StorageError::from)?;
+        let mut failure = None;
+        let entries = log::entries(&snapshot)?.map_while(|entry| entry.map_err(|e| failure = Some(e)).ok());
+        let node = Node::with_entries(config, restored, &mut entries.map(|(_, value)| value), now);
+        failure.map_or_else(|| Ok(node?), |error| Err(error.into()))
     }
 
     /// Makes an empty store beside its place and moves it there whole: a power cut
@@ -87,18 +110,17 @@ impl Storage {
             Err(e) if e.kind() != std::io::ErrorKind::NotFound => return Err(io(e)),
             _ => {}
         }
-        let (storage, _) = Self::read(builder().create(&new)?)?;
-        drop(storage);
+        drop(Self::with_tables(builder().create(&new)?)?);
         std::fs::rename(&new, path).map_err(io)?;
         std::fs::File::open(folder_of(path)).and_then(|folder| folder.sync_all()).map_err(io)
     }
 
     /// The same on any backend: how tests cut the power.
     pub fn open_on(backend: impl StorageBackend) -> Result<(Self, Restored), StorageError> {
-        Self::read(builder().create_with_backend(backend)?)
+        Self::with_tables(builder().create_with_backend(backend)?)?.read_all()
     }
 
-    fn read(database: Database) -> Result<(Self, Restored), StorageError> {
+    fn with_tables(database: Database) -> Result<Self, StorageError> {
         let create = database.begin_write()?;
         {
             create.open_table(RECORDS)?;
@@ -108,7 +130,11 @@ impl Storage {
             create.open_table(log::LOG)?;
         }
         create.commit()?;
-        let read = database.begin_read()?;
+        Ok(Self { database })
+    }
+
+    fn read_without_entries(&self) -> Result<Restored, StorageError> {
+        let read = self.database.begin_read()?;
         let mut restored = Restored::default();
         for entry in read.open_table(RECORDS)?.iter()? {
             restored.records.push(entry?.1.value().to_vec());
@@ -116,27 +142,46 @@ impl Storage {
         for entry in read.open_table(RELEASES)?.iter()? {
             restored.releases.push(entry?.1.value().to_vec());
         }
-        let mut entries = log::latest(&read.open_table(log::LOG)?)?;
-        for entry in read.open_table(ENTRIES)?.iter()? {
-            let (key, value) = entry?;
-            entries.entry(key.value().to_vec()).or_insert_with(|| Some(value.value().to_vec()));
-        }
-        restored.entries = entries.into_values().flatten().collect();
         restored.own = read.open_table(OWN)?.get(OWN_KEY)?.map(|value| value.value().to_vec());
-        drop(read);
-        Ok((Self { database }, restored))
+        Ok(restored)
+    }
+
+    fn read_all(self) -> Result<(Self, Restored), StorageError> {
+        let mut restored = self.read_without_entries()?;
+        for entry in log::entries(&self.database.begin_read()?)? {
+            restored.entries.push(entry?.1);
+        }
+        Ok((self, restored))
+    }
+
+    /// Compacts without a second file. Writes wait meanwhile.
+    fn compact_in_place(&mut self) -> Result<(), StorageError> {
+        let transaction = self.database.begin_write()?;
+        log::fold(&transaction, transaction.open_table(log::LOG)?, Vec::new())?;
+        transaction.commit()?;
+        self.database.compact()?;
+        Ok(())
     }
 
     /// Makes all these writes durable, together or not at all.
     pub fn commit<'a>(&self, writes: impl IntoIterator<Item = &'a Write>) -> Result<(), StorageError> {
         let transaction = self.database.begin_write()?;
-        {
+        // Only these: the first release knows neither them nor the log, and reads all others.
+        let (mut logged, mut others) = (Vec::new(), Vec::new());
+        for write in writes {
+            match write {
+                Write::PutEntry { key, value } if is_logged(key) => logged.push((&key[..], Some(&value[..]))),
+                Write::DropEntry { key } if is_logged(key) => logged.push((&key[..], None)),
+                _ => others.push(write),
+            }
+        }
+        // Most transactions of a busy store need only the log, and opening a table has a cost.
+        if !others.is_empty() {
             let mut records = transaction.open_table(RECORDS)?;
             let mut own = transaction.open_table(OWN)?;
             let mut releases = transaction.open_table(RELEASES)?;
             let mut entries = transaction.open_table(ENTRIES)?;
-            let mut logged = Vec::new();
-            for write in writes {
+            for write in others {
                 match write {
                     Write::PutRecord { key, value } => {
                         records.insert(key.as_slice(), value.as_slice())?;
@@ -150,11 +195,6 @@ impl Storage {
                     Write::PutRelease { key, value } => {
                         releases.insert(key.as_slice(), value.as_slice())?;
                     }
-                    // Only these: the first release knows neither them nor the log, and reads all others.
-                    Write::PutEntry { key, value } if is_logged(key) => {
-                        logged.push((&key[..], Some(&value[..])))
-                    }
-                    Write::DropEntry { key } if is_logged(key) => logged.push((&key[..], None)),
                     Write::PutEntry { key, value } => {
                         entries.insert(key.as_slice(), value.as_slice())?;
                     }
@@ -163,8 +203,8 @@ impl Storage {
                     }
                 }
             }
-            log::append(&transaction, &mut entries, logged)?;
         }
+        log::append(&transaction, logged)?;
         transaction.commit()?;
         Ok(())
     }

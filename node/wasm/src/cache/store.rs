@@ -3,8 +3,11 @@
 use super::{Cache, parts_of_name, shared};
 use crate::config::RuntimeConfig;
 use crate::limit;
+use orbweave_model::Hash;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
 use std::{fs, io};
 
 /// Where compiled components may be kept.
@@ -14,6 +17,8 @@ pub(crate) struct Store {
     own_key: [u8; 32],
     /// What was complained of last, so that it is said once.
     complaint: Mutex<Option<String>>,
+    /// The cache key of each component that this runtime loaded.
+    keys: Mutex<BTreeMap<Hash, Hash>>,
 }
 
 impl Store {
@@ -37,7 +42,23 @@ impl Store {
 
     fn new(config: &RuntimeConfig, shared: Option<PathBuf>) -> Self {
         let (own, own_key) = (config.cache_dir.clone(), config.mac_key);
-        Self { shared, own, own_key, complaint: Mutex::default() }
+        Self { shared, own, own_key, complaint: Mutex::default(), keys: Mutex::default() }
+    }
+
+    /// Records the cache key of a component.
+    pub(crate) fn note_key(&self, component: Hash, key: Hash) {
+        self.keys.lock().unwrap_or_else(PoisonError::into_inner).insert(component, key);
+    }
+
+    /// Marks the compiled forms of `live` components as used, and removes others that were unused for `unused_for`.
+    pub(crate) fn reclaim(&self, live: &BTreeSet<Hash>, unused_for: Duration) {
+        let mut keys = self.keys.lock().unwrap_or_else(PoisonError::into_inner);
+        keys.retain(|component, _| live.contains(component));
+        let needed = keys.values().copied().collect();
+        drop(keys);
+        if let Some(Err(error)) = self.open().map(|cache| cache.reclaim(&needed, unused_for)) {
+            tracing::warn!(%error, "cannot remove unused compiled components");
+        }
     }
 
     /// The directory that can be used now. Asked for each component: people empty caches while
@@ -86,7 +107,6 @@ mod tests {
     use super::*;
     use std::fs::Permissions;
     use std::os::unix::fs::PermissionsExt;
-    use std::time::Duration;
 
     fn config(own: &std::path::Path) -> RuntimeConfig {
         RuntimeConfig {
@@ -121,7 +141,7 @@ mod tests {
     fn what_the_own_directory_holds_from_before_is_removed_once_the_shared_one_serves() {
         let temp = tempfile::tempdir().unwrap();
         let [shared, own] = ["shared", "own"].map(|name| temp.path().join(name));
-        let key = orbweave_model::Hash([5; 32]);
+        let key = Hash([5; 32]);
         let before = Store::own(&config(&own)).unwrap().open().unwrap();
         before.put(&key, b"code").unwrap();
         fs::write(own.join("notes"), "").unwrap();

@@ -93,7 +93,8 @@ impl Jobs {
     /// Leads jobs whose leader is silent, and forgets those whose time is over.
     pub(in crate::jobs) fn tick_stewards(&mut self, ctx: &mut Context, view: &View<'_>) {
         let (now, wall, me) = (ctx.now.mono, ctx.wall(), ctx.me);
-        let is_old = |steward: &Steward| steward.forget_at <= wall && now >= steward.since + CLOCK_TIME;
+        let grace = self.grace.unwrap_or(CLOCK_TIME);
+        let is_old = |steward: &Steward| steward.forget_at <= wall && now >= steward.since + grace;
         let old = self.stewarded.iter().filter(|(_, steward)| is_old(steward));
         for name in old.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
             self.forget_job(ctx, view, &name);

@@ -1,8 +1,9 @@
 //! A log in front of the entries of shared stores. Their keys are scattered, so that each write would copy a page of the
 //! tree and its parents. A transaction appends one row instead, and many rows go into the tree together.
 
-use super::StorageError;
-use redb::{ReadableTable, Table, TableDefinition, WriteTransaction};
+use super::{ENTRIES, StorageError};
+use redb::{ReadTransaction, ReadableTable, Table, TableDefinition, WriteTransaction};
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
 /// A key, and its value unless it is dropped.
@@ -14,11 +15,7 @@ pub const LOG: TableDefinition<u64, Vec<Change<'static>>> = TableDefinition::new
 const BYTES_MAX: u64 = if cfg!(test) { 4 << 10 } else { 4 << 20 };
 
 /// Appends changes, whose keys are not empty.
-pub fn append(
-    transaction: &WriteTransaction,
-    entries: &mut Table<&[u8], &[u8]>,
-    changes: Vec<Change<'_>>,
-) -> Result<(), StorageError> {
+pub fn append(transaction: &WriteTransaction, changes: Vec<Change<'_>>) -> Result<(), StorageError> {
     if changes.is_empty() {
         return Ok(());
     }
@@ -29,7 +26,16 @@ pub fn append(
         log.insert(bytes, changes)?;
         return Ok(());
     }
-    let logged = latest(&log)?;
+    fold(transaction, log, changes)
+}
+
+/// Applies the log and then `changes` to the entries, and empties the log.
+pub fn fold(
+    transaction: &WriteTransaction,
+    log: Table<u64, Vec<Change<'static>>>,
+    changes: Vec<Change<'_>>,
+) -> Result<(), StorageError> {
+    let (logged, mut entries) = (latest(&log)?, transaction.open_table(ENTRIES)?);
     for (key, value) in logged.iter().map(|(key, value)| (&key[..], value.as_deref())).chain(changes) {
         match value {
             Some(value) => entries.insert(key, value)?,
@@ -37,7 +43,38 @@ pub fn append(
         };
     }
     transaction.delete_table(log)?;
+    transaction.open_table(LOG)?;
     Ok(())
+}
+
+/// A key and its value.
+pub type Entry = (Vec<u8>, Vec<u8>);
+
+/// Streams the entries in key order, with the log applied.
+pub fn entries(
+    snapshot: &ReadTransaction,
+) -> Result<impl Iterator<Item = Result<Entry, StorageError>> + use<>, StorageError> {
+    let mut logged = latest(&snapshot.open_table(LOG)?)?.into_iter().peekable();
+    let mut stored = snapshot.open_table(ENTRIES)?.range_owned::<&[u8]>(..)?.peekable();
+    Ok(std::iter::from_fn(move || {
+        loop {
+            let order = match (stored.peek(), logged.peek()) {
+                (Some(Ok((key, _))), Some((changed, _))) => key.value().cmp(changed),
+                (Some(_), _) => Ordering::Less,
+                (None, _) => Ordering::Greater,
+            };
+            if order == Ordering::Less {
+                let row = stored.next()?.map_err(StorageError::from);
+                return Some(row.map(|(key, value)| (key.value().to_vec(), value.value().to_vec())));
+            }
+            if order == Ordering::Equal {
+                stored.next();
+            }
+            if let (key, Some(value)) = logged.next()? {
+                return Some(Ok((key, value)));
+            }
+        }
+    }))
 }
 
 /// The last change of each key.

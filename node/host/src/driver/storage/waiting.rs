@@ -28,11 +28,24 @@ impl Key {
     }
 }
 
+/// About the memory that a write takes.
+fn bytes_of(write: &Write) -> u64 {
+    let bytes = match write {
+        Write::PutRecord { key, value }
+        | Write::PutRelease { key, value }
+        | Write::PutEntry { key, value } => key.len() + value.len(),
+        Write::DropRecord { key } | Write::DropEntry { key } => key.len(),
+        Write::PutSelf { value } => value.len(),
+    };
+    bytes as u64
+}
+
 /// All batches up to one that are not durable yet.
 #[derive(Debug, Default)]
 pub struct Waiting {
     last: Option<BatchId>,
     writes: BTreeMap<Key, Write>,
+    bytes: u64,
 }
 
 impl Waiting {
@@ -42,17 +55,31 @@ impl Waiting {
         for write in writes {
             let key = Key::of(&write);
             if self.writes.len() >= KEYS_MAX && matches!(write, Write::DropRecord { .. }) {
-                self.writes.remove(&key);
+                self.bytes -= self.writes.remove(&key).as_ref().map_or(0, bytes_of);
             } else {
-                self.writes.insert(key, write);
+                self.insert(key, write);
             }
         }
     }
 
+    fn insert(&mut self, key: Key, write: Write) {
+        self.bytes += bytes_of(&write);
+        self.bytes -= self.writes.insert(key, write).as_ref().map_or(0, bytes_of);
+    }
+
     /// Adds what came after it.
-    pub fn append(&mut self, mut newer: Self) {
+    pub fn append(&mut self, newer: Self) {
         self.last = newer.last.or(self.last);
-        self.writes.append(&mut newer.writes);
+        if self.writes.is_empty() {
+            (self.writes, self.bytes) = (newer.writes, newer.bytes);
+        } else {
+            newer.writes.into_iter().for_each(|(key, write)| self.insert(key, write));
+        }
+    }
+
+    /// The size of the keys and values.
+    pub fn bytes(&self) -> u64 {
+        self.bytes
     }
 
     /// The last batch that is in it.
@@ -83,6 +110,6 @@ mod tests {
         waiting.append(Waiting::default());
         let left: Vec<Write> = waiting.writes().cloned().collect();
         assert_eq!(left, [Write::DropRecord { key: vec![1] }, put(2, 3), entry]);
-        assert_eq!(waiting.last(), Some(BatchId(3)));
+        assert_eq!((waiting.last(), waiting.bytes()), (Some(BatchId(3)), 5));
     }
 }

@@ -17,6 +17,10 @@ const PAUSE: (Duration, Duration) = (Duration::from_millis(500), Duration::from_
 const SLOW: Duration = Duration::from_secs(5);
 /// How often the disk's room is looked at while nothing is written.
 const LOOK: Duration = Duration::from_secs(5);
+/// How often an idle writer checks whether a compaction is ready.
+const COMPACTION_POLL: Duration = Duration::from_millis(50);
+/// With more than this queued behind a running transaction, the node stops accepting new data.
+const QUEUED_BYTES_MAX: u64 = 64 << 20;
 
 /// Why nothing new can be written.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -47,11 +51,19 @@ struct Queue {
     /// What came since the last attempt began, and whether no more will come.
     waiting: Mutex<(Waiting, bool)>,
     news: Notify,
+    /// Notified when more than [`QUEUED_BYTES_MAX`] are waiting.
+    overflow: Notify,
 }
 
 impl Queue {
     fn lock(&self) -> MutexGuard<'_, (Waiting, bool)> {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    async fn overflowed(&self) {
+        while self.lock().0.bytes() <= QUEUED_BYTES_MAX {
+            self.overflow.notified().await;
+        }
     }
 
     fn end(&self) {
@@ -72,7 +84,12 @@ impl Writer {
 
     /// Hands the next batch over; never waits.
     pub fn write(&self, batch: BatchId, writes: Vec<Write>) {
-        self.queue.lock().0.add(batch, writes);
+        let mut queue = self.queue.lock();
+        queue.0.add(batch, writes);
+        if queue.0.bytes() > QUEUED_BYTES_MAX {
+            self.queue.overflow.notify_one();
+        }
+        drop(queue);
         self.queue.news.notify_one();
     }
 
@@ -107,8 +124,10 @@ struct Store<P> {
 }
 
 impl<P: Place> Store<P> {
-    fn commit(&mut self, waiting: &Waiting) -> Result<(), Failure> {
-        if waiting.last().is_some() {
+    /// Empties `waiting` once it is durable, and returns its last batch.
+    fn commit(&mut self, waiting: &mut Waiting) -> Result<Option<BatchId>, Failure> {
+        let durable = waiting.last();
+        if durable.is_some() {
             let storage = match self.storage.take() {
                 Some(storage) => storage,
                 None => self.place.open()?.ok_or(Failure::Replaced)?,
@@ -116,8 +135,10 @@ impl<P: Place> Store<P> {
             storage.commit(waiting.writes())?;
             self.storage = Some(storage);
         }
+        let committed = std::mem::take(waiting);
+        self.storage = self.storage.take().and_then(|storage| self.place.compact(storage, committed));
         self.lacks = self.place.lacks(self.lacks.is_some());
-        Ok(())
+        Ok(durable)
     }
 }
 
@@ -126,7 +147,8 @@ async fn write<P: Place>(mut store: Store<P>, queue: Arc<Queue>, told: watch::Se
     let (mut attempts, mut pause) = (0, PAUSE.0);
     loop {
         if waiting.last().is_none() {
-            let _ = timeout(LOOK, queue.news.notified()).await;
+            let idle = if store.place.is_compacting() { COMPACTION_POLL } else { LOOK };
+            let _ = timeout(idle, queue.news.notified()).await;
         }
         let ends = {
             let mut queue = queue.lock();
@@ -134,16 +156,21 @@ async fn write<P: Place>(mut store: Store<P>, queue: Arc<Queue>, told: watch::Se
             queue.1
         };
         let mut work = tokio::task::spawn_blocking(move || {
-            let result = store.commit(&waiting);
+            let result = store.commit(&mut waiting);
             (store, waiting, result)
         });
         let refuse = |why: String, attempts| {
             told.send_modify(|progress| progress.refusal = Some(Refusal { why, attempts }));
         };
-        let worked = match timeout(SLOW, &mut work).await {
-            Ok(worked) => worked,
-            Err(_) => {
+        let worked = tokio::select! {
+            biased;
+            worked = &mut work => worked,
+            () = sleep(SLOW) => {
                 refuse(format!("it has not answered for {} s", SLOW.as_secs()), attempts);
+                work.await
+            }
+            () = queue.overflowed() => {
+                refuse(format!("more than {} MiB of writes are queued for it", QUEUED_BYTES_MAX >> 20), attempts);
                 work.await
             }
         };
@@ -151,9 +178,8 @@ async fn write<P: Place>(mut store: Store<P>, queue: Arc<Queue>, told: watch::Se
         let result;
         (store, waiting, result) = worked;
         match result {
-            Ok(()) => {
+            Ok(durable) => {
                 let refusal = store.lacks.clone().map(|why| Refusal { why, attempts: 0 });
-                let durable = std::mem::take(&mut waiting).last();
                 told.send_if_modified(|progress| {
                     let next = Progress { durable: durable.unwrap_or(progress.durable), refusal };
                     let is_news = *progress != next;

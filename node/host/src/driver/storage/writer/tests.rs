@@ -12,11 +12,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 struct Moody {
     bytes: Arc<InMemoryBackend>,
     full: Arc<AtomicBool>,
+    stalled: Arc<AtomicBool>,
 }
 
 impl Moody {
     fn new() -> Self {
-        Self { bytes: Arc::new(InMemoryBackend::new()), full: Arc::default() }
+        Self { bytes: Arc::new(InMemoryBackend::new()), full: Arc::default(), stalled: Arc::default() }
     }
 
     fn fill(&self, full: bool) {
@@ -47,6 +48,9 @@ impl StorageBackend for Moody {
     }
 
     fn sync_data(&self) -> io::Result<()> {
+        while self.stalled.load(Ordering::SeqCst) {
+            std::thread::sleep(Duration::from_millis(1));
+        }
         self.check()
     }
 
@@ -57,7 +61,7 @@ impl StorageBackend for Moody {
 }
 
 impl Place for Moody {
-    fn open(&self) -> Result<Option<Storage>, StorageError> {
+    fn open(&mut self) -> Result<Option<Storage>, StorageError> {
         Ok(Some(Storage::open_on(self.clone())?.0))
     }
 
@@ -111,7 +115,7 @@ fn only_the_same_file_is_opened_anew() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("state.redb");
     let (storage, _) = Storage::open(&path).unwrap();
-    let place = StoreFile::at(&path).unwrap();
+    let mut place = StoreFile::at(&path).unwrap();
     storage.commit(&put(1)).unwrap();
     drop(storage);
     let storage = place.open().unwrap().expect("it is there");
@@ -126,4 +130,24 @@ fn only_the_same_file_is_opened_anew() {
     std::fs::rename(&away, &path).unwrap();
     assert!(place.open().unwrap().is_some());
     assert_eq!(Storage::open(&path).unwrap().1.records, [2_u64.to_be_bytes()]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_long_queue_behind_a_slow_disk_is_reported_until_it_is_written() {
+    let disk = Moody::new();
+    let (writer, mut reports) = disk.start();
+    disk.stalled.store(true, Ordering::SeqCst);
+    // The first transaction takes the whole queue, at an unknown moment.
+    for n in 1..=2 {
+        let value = vec![0; if n == 1 { 1 } else { QUEUED_BYTES_MAX as usize }];
+        writer.write(BatchId(n), vec![Write::PutRecord { key: vec![1], value }]);
+        while n == 1 && writer.queue.lock().0.last().is_some() {
+            tokio::task::yield_now().await;
+        }
+    }
+    let refusal = is(&mut reports, |progress| progress.refusal.is_some()).await.refusal.unwrap();
+    writer.write(BatchId(3), put(3));
+    disk.stalled.store(false, Ordering::SeqCst);
+    assert!(refusal.why.contains("queued"), "{}", refusal.why);
+    is(&mut reports, |progress| progress.durable == BatchId(3) && progress.refusal.is_none()).await;
 }

@@ -1,0 +1,183 @@
+//! Deletes blobs that are unused or damaged.
+
+use super::{BlobStore, native};
+use futures::StreamExt;
+use iroh_blobs::api::blobs::{BlobStatus, EncodedItem};
+use iroh_blobs::protocol::ChunkRanges;
+use iroh_blobs::store::IROH_BLOCK_SIZE;
+use orbweave_model::Hash;
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::io;
+use std::path::Path;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+use tokio::sync::OwnedMutexGuard;
+
+/// One node of a blob's hash tree: two hashes.
+const TREE_NODE_BYTES: u64 = 64;
+/// The error number of an unreadable sector.
+const EIO: i32 = 5;
+
+/// When each blob was last used or referenced. A sweep holds the lock, so a caller that has recorded a use either
+/// protects the blob or finds it already gone.
+pub(super) type LastUses = Arc<tokio::sync::Mutex<BTreeMap<Hash, Instant>>>;
+
+/// The results of verification since the store was opened.
+#[derive(Default)]
+pub(super) struct Integrity(Mutex<Findings>);
+
+#[derive(Default)]
+struct Findings {
+    verified: BTreeSet<Hash>,
+    /// A read failed; the cause may be damage.
+    suspect: BTreeSet<Hash>,
+    /// Deleted as damaged and not replaced yet, with their sizes.
+    discarded: BTreeMap<Hash, u64>,
+}
+
+impl Integrity {
+    fn findings(&self) -> MutexGuard<'_, Findings> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn is_verified(&self, hash: Hash) -> bool {
+        self.findings().verified.contains(&hash)
+    }
+
+    pub fn mark_verified(&self, hash: Hash) {
+        let mut findings = self.findings();
+        findings.verified.insert(hash);
+        findings.suspect.remove(&hash);
+        findings.discarded.remove(&hash);
+    }
+
+    pub fn mark_suspect(&self, hash: Hash) {
+        let mut findings = self.findings();
+        findings.verified.remove(&hash);
+        findings.suspect.insert(hash);
+    }
+}
+
+impl BlobStore {
+    /// Restarts a blob's grace period.
+    pub(super) async fn touch(&self, hash: Hash) {
+        self.last_uses.lock().await.insert(hash, Instant::now());
+    }
+
+    /// Whether a blob is complete and matches its hash. A damaged one is deleted. The caller holds the blob's lock.
+    pub(super) async fn verify(&self, hash: Hash) -> Result<bool, String> {
+        let BlobStatus::Complete { size } = self.store.status(native(hash)).await? else { return Ok(false) };
+        if self.integrity.is_verified(hash) {
+            return Ok(true);
+        }
+        let mut read = self.read_through(hash).await;
+        if read.is_err() {
+            // A store that stops during a read reports the same error as a truncated file.
+            self.store.revive().await?;
+            read = self.read_through(hash).await;
+        }
+        let Err(error) = read else {
+            self.integrity.mark_verified(hash);
+            return Ok(true);
+        };
+        // This may be the last copy: running out of file descriptors must not delete it.
+        let is_damaged = matches!(error.kind(), io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof)
+            || error.raw_os_error() == Some(EIO)
+            || self.lacks_file(hash, size);
+        if !is_damaged {
+            return Err(format!("cannot read blob {}: {error}", hash.short()));
+        }
+        tracing::warn!(%error, "blob {} is damaged on disk; deleting it to fetch it again", hash.short());
+        let last_uses = Arc::clone(&self.last_uses).lock_owned().await;
+        let stored = self.list().await?;
+        self.delete(&BTreeSet::from([hash]), &stored, last_uses).await?;
+        self.integrity.findings().discarded.insert(hash, size);
+        Ok(false)
+    }
+
+    async fn read_through(&self, hash: Hash) -> io::Result<()> {
+        let items = self.store.now().blobs().export_bao(native(hash), ChunkRanges::all()).stream();
+        let mut items = std::pin::pin!(items);
+        // A stream that is cut short ends with an error.
+        while let Some(item) = items.next().await {
+            if let EncodedItem::Error(error) = item {
+                return Err(error.into());
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether a file of a complete blob is missing. Small contents and hash trees are in the index instead.
+    fn lacks_file(&self, hash: Hash, size: u64) -> bool {
+        let tree_bytes = size.div_ceil(IROH_BLOCK_SIZE.bytes() as u64).saturating_sub(1) * TREE_NODE_BYTES;
+        let is_missing = |path: &Path| matches!(path.try_exists(), Ok(false));
+        let (options, hash) = (&self.options, native(hash));
+        (!options.is_inlined_data(size) && is_missing(&options.path.data_path(&hash)))
+            || (!options.is_inlined_outboard(tree_bytes) && is_missing(&options.path.outboard_path(&hash)))
+    }
+
+    /// Verifies the blobs of failed reads. Returns the damaged blobs that are not replaced yet, with their sizes.
+    pub(crate) async fn damaged(&self) -> BTreeMap<Hash, u64> {
+        let suspect = std::mem::take(&mut self.integrity.findings().suspect);
+        for hash in suspect {
+            if let Err(error) = self.has(hash).await {
+                tracing::warn!(error, "a blob could not be verified");
+            }
+        }
+        self.integrity.findings().discarded.clone()
+    }
+
+    /// Deletes the blobs that were neither in `live` nor used for `grace`, and returns their number.
+    pub(crate) async fn collect(&self, live: &BTreeSet<Hash>, grace: Duration) -> Result<usize, String> {
+        let mut last_uses = Arc::clone(&self.last_uses).lock_owned().await;
+        let (stored, now) = (self.list().await?, Instant::now());
+        for hash in self.fetching().into_iter().chain(stored.intersection(live).copied()) {
+            last_uses.insert(hash, now);
+        }
+        let mut is_expired = |hash: &Hash| now - *last_uses.entry(*hash).or_insert(now) >= grace;
+        let expired: BTreeSet<Hash> = stored.difference(live).copied().filter(&mut is_expired).collect();
+        last_uses
+            .retain(|hash, used| now - *used < grace || (stored.contains(hash) && !expired.contains(hash)));
+        self.integrity.findings().discarded.retain(|hash, _| live.contains(hash));
+
+        let known: BTreeSet<Hash> = stored.iter().chain(last_uses.keys()).copied().collect();
+        let directory = self.options.path.data_path.clone();
+        let orphans = tokio::task::spawn_blocking(move || remove_orphans(&directory, &known, grace));
+        orphans.await.map_err(|e| e.to_string())?;
+        if !expired.is_empty() {
+            self.delete(&expired, &stored, last_uses).await?;
+        }
+        Ok(expired.len())
+    }
+
+    async fn list(&self) -> Result<BTreeSet<Hash>, String> {
+        self.store.revive().await?;
+        let hashes = self.store.now().blobs().list().hashes().await.map_err(|e| e.to_string())?;
+        Ok(hashes.into_iter().map(|hash| Hash(*hash.as_bytes())).collect())
+    }
+
+    async fn delete(
+        &self,
+        hashes: &BTreeSet<Hash>,
+        stored: &BTreeSet<Hash>,
+        last_uses: OwnedMutexGuard<BTreeMap<Hash, Instant>>,
+    ) -> Result<(), String> {
+        // A blob that is being added or fetched may enter the index after `stored` was listed.
+        let others = stored.iter().chain(last_uses.keys()).filter(|hash| !hashes.contains(hash));
+        let keep: HashSet<_> = others.copied().map(native).collect();
+        self.integrity.findings().verified.retain(|hash| !hashes.contains(hash));
+        self.store.sweeper().sweep(keep, last_uses).await
+    }
+}
+
+/// Removes old files that the index does not know. A crash or a full disk leaves them behind.
+fn remove_orphans(directory: &Path, known: &BTreeSet<Hash>, grace: Duration) {
+    for entry in std::fs::read_dir(directory).into_iter().flatten().flatten() {
+        let path = entry.path();
+        let hash = path.file_stem().and_then(|stem| stem.to_str()?.parse::<Hash>().ok());
+        let age = || entry.metadata().ok()?.modified().ok()?.elapsed().ok();
+        if hash.is_some_and(|hash| !known.contains(&hash)) && age().is_some_and(|age| age >= grace) {
+            let _ = std::fs::remove_file(path);
+        }
+    }
+}

@@ -1,0 +1,50 @@
+//! Removes compiled components that no node uses.
+//!
+//! Nodes that share a directory do not know each other. Each refreshes the modification time of the files that it
+//! needs, and removes the files that nobody has refreshed.
+
+use super::{Cache, SUFFIX, parts_of_name};
+use orbweave_model::Hash;
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::io;
+use std::time::{Duration, SystemTime};
+
+impl Cache {
+    /// Marks the files of `needed` as used, and removes others that were unused for `unused_for`.
+    pub(super) fn reclaim(&self, needed: &BTreeSet<Hash>, unused_for: Duration) -> io::Result<()> {
+        for entry in fs::read_dir(&self.dir)?.flatten() {
+            let path = entry.path();
+            let Some((key, SUFFIX)) = parts_of_name(&path) else { continue };
+            let age = || entry.metadata().ok()?.modified().ok()?.elapsed().ok();
+            // Another node may remove the file at any moment.
+            if needed.contains(&key) {
+                let _ = File::open(&path).and_then(|file| file.set_modified(SystemTime::now()));
+            } else if age().is_some_and(|age| age >= unused_for) {
+                let _ = fs::remove_file(&path);
+            }
+        }
+        self.tidy(None)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_stays_while_any_node_needs_it() {
+        let dir = tempfile::tempdir().unwrap();
+        let cache = Cache::open(dir.path(), [1; 32], u64::MAX).unwrap();
+        let [ours, theirs, unused, recent] = [1, 2, 3, 4].map(|n| Hash([n; 32]));
+        let hour = Duration::from_secs(3_600);
+        for (key, age) in [(ours, 2 * hour), (theirs, 2 * hour), (unused, 2 * hour), (recent, hour / 2)] {
+            cache.put(&key, b"code").unwrap();
+            File::open(cache.path(&key)).unwrap().set_modified(SystemTime::now() - age).unwrap();
+        }
+        cache.reclaim(&BTreeSet::from([theirs]), Duration::MAX).unwrap();
+        cache.reclaim(&BTreeSet::from([ours]), hour).unwrap();
+        let exist = [ours, theirs, unused, recent].map(|key| cache.path(&key).exists());
+        assert_eq!(exist, [true, true, false, true]);
+    }
+}
