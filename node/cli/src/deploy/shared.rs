@@ -84,8 +84,8 @@ pub fn warn_of_private_data(name: &WorkloadName, known: &WorkloadOptions, wanted
     let containers = containers.filter_map(|(key, _)| Some((key, wanted.containers.get(key)?.shared()?)));
     for (key, shared) in stores.chain(containers) {
         output::warn(&format!(
-            "the data in the private store {key} of {name} is not copied to {shared}: deploy the previous \
-             manifest to use it again, or to move it with `orbweave store export` and `import`"
+            "the data in the private store {key} of {name} is not copied to {shared}: move it with \
+             `orbweave store export` before the change and `import` after it. The previous manifest opens it again"
         ));
     }
 }
