@@ -2,6 +2,7 @@
 
 use super::remote::{RETRY_FOR, Remote, is_unavailable};
 use super::{ExportArgs, Transferred, is_standard_stream, progress, summary};
+use crate::deploy::options_of;
 use crate::failure::Failure;
 use crate::output;
 use futures::{StreamExt, stream};
@@ -24,6 +25,11 @@ const SKIP_AFTER: Duration = Duration::from_secs(2);
 
 pub async fn run(client: &Client, args: ExportArgs) -> Result<(), Failure> {
     let stores = args.name.selected(client).await?;
+    if args.name.store.is_none() {
+        for shared in options_of(client, &args.name.owner).await?.uses.unwrap_or_default().shared() {
+            output::warn(&format!("{} also uses {shared}, which needs an export of its own", args.name));
+        }
+    }
     if is_standard_stream(&args.file) {
         if io::stdout().is_terminal() {
             return Err(Failure::new("a backup is binary data, and standard output is a terminal")

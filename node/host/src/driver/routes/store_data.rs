@@ -62,7 +62,7 @@ fn stores_of(node: &Node, workload: &WorkloadName) -> Result<Vec<StoreInfo>, Api
     if options.drops_stores == Some(true) {
         return Err(refused("was deleted with its data").fix("before an import, deploy it again"));
     }
-    let uses = options.uses.filter(|_| options.stores.is_some()).unwrap_or_default();
+    let uses = options.uses.unwrap_or_default();
     let info = |name: &String, container, bytes_max, ttl_ms| StoreInfo {
         name: name.clone(),
         container,
