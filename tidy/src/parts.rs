@@ -30,6 +30,7 @@ pub const PARTS: &[Part] = &[
     Part { name: "messaging", state: None, uses: &[] },
     Part { name: "object", state: None, uses: &[] },
     Part { name: "protocol", state: None, uses: &["common", "job", "messaging", "object"] },
+    Part { name: "durability", state: None, uses: &["common", "object", "protocol"] },
     // Shared by all others on purpose.
     Part { name: "context", state: None, uses: &["protocol"] },
     Part { name: "catalogue", state: Some("Catalogue"), uses: &["protocol", "context", "messaging"] },
@@ -55,7 +56,12 @@ pub const PARTS: &[Part] = &[
     Part {
         name: "registers",
         state: Some("Registers"),
-        uses: &["common", "object", "protocol", "context", "leases"],
+        uses: &["common", "object", "protocol", "context", "durability"],
+    },
+    Part {
+        name: "voters",
+        state: Some("Voters"),
+        uses: &["common", "object", "protocol", "context", "durability", "leases", "registers"],
     },
     Part { name: "jobs", state: Some("Jobs"), uses: &["common", "job", "protocol", "context"] },
     Part { name: "messages", state: None, uses: &["common", "protocol", "context", "messaging"] },

@@ -3,6 +3,7 @@
 use crate::io::BatchId;
 use crate::letter::Letter;
 use crate::node::Node;
+use crate::protocol::extension::Extension;
 use orbweave_model::NodeId;
 
 impl Node {
@@ -32,7 +33,7 @@ impl Node {
                 self.read(from, letter);
                 true
             }
-            Err(_) => false,
+            Err(_) => Extension::decode(bytes).is_ok_and(|message| self.on_extension(from, message)),
         }
     }
 

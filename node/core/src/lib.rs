@@ -13,7 +13,8 @@
 //! Inside, each part is a folder with a private state and tests of its own: `records` (which a node accepts),
 //! `catalogue` (which of them hold), `sync` (how they travel), `links` (whom to dial), `partition` (who is absent),
 //! `zones` (which slots are this zone's), `reconcile` (which workloads are evaluated, and when), `placer` (where
-//! vacant slots go), `agent` (what this node holds and runs), `leases` (exclusive work, and who votes), `registers` (stores that replicas share), [`object`] (what containers hold),
+//! vacant slots go), `agent` (what this node holds and runs), `leases` (exclusive work, and who votes), `registers` (stores that replicas share),
+//! `voters` (their replacement), [`object`] (what containers hold),
 //! [`migration`] (how a store changes its provider), [`secrets`], `jobs`, `worker` and [`messages`]. A part
 //! gets the shared `context` and a narrow view of the rest; [`Node`] routes between them.
 //!
@@ -63,6 +64,7 @@ mod sync;
 mod testing;
 mod timekeeping;
 pub mod trouble;
+mod voters;
 pub mod why;
 mod worker;
 mod zones;

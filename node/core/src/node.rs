@@ -3,6 +3,7 @@
 mod absence;
 mod agent;
 mod attachment;
+mod blobs;
 mod catalogue;
 mod config;
 mod coordinates;
@@ -50,6 +51,7 @@ use crate::reconcile::ReconcileQueue;
 use crate::records::Records;
 use crate::registers::Registers;
 use crate::sync::Sync;
+use crate::voters::{RemoteVoters, Voters};
 use crate::worker::Worker;
 use crate::zones::Zones;
 use orbweave_model::wire;
@@ -57,7 +59,7 @@ use orbweave_model::{Mono, NodeId, Now};
 use orbweave_state::membership::Membership;
 use orbweave_state::sync::WireVersion;
 use orbweave_trust::{Authority, Certificate, SecretKey};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -95,6 +97,10 @@ pub struct Node {
     pub(crate) jobs: Jobs,
     pub(crate) leases: Leases,
     pub(crate) registers: Registers,
+    voters: Voters,
+    remote_voters: RemoteVoters,
+    /// Known nodes whose release has no rosters.
+    released: BTreeSet<NodeId>,
     pub(crate) worker: Worker,
     pub(crate) messages: Messages,
 
@@ -115,7 +121,7 @@ impl Node {
             Input::Persisted { batch } => self.on_persisted(batch),
             Input::Letter { from, bytes } => self.on_letter(from, &bytes),
             Input::Store { id, request } => {
-                self.with_registers(|registers, ctx, view| registers.operate(ctx, view, id, *request));
+                self.operate(id, *request, None);
                 false
             }
             input => {
@@ -196,6 +202,7 @@ impl Node {
             gate,
             self.messages.due(),
             self.registers.due(),
+            self.voters.has_touched().then_some(self.ctx.now.mono),
             Some(self.sync.next()),
         ];
         parts.into_iter().flatten().fold(self.next_tick, Mono::min)
@@ -232,7 +239,7 @@ impl Node {
     /// that all of a turn is one batch.
     fn settle(&mut self, stirred: bool) {
         let changed = self.drain_membership();
-        if !changed && !stirred && self.ctx.now.mono < self.idle_until {
+        if !changed && !stirred && !self.voters.has_touched() && self.ctx.now.mono < self.idle_until {
             return self.settle_registers();
         }
         self.zones.drain_membership(&mut self.ctx);
@@ -264,6 +271,7 @@ impl Node {
         self.with_leases(Leases::advance_stores);
         self.with_leases(Leases::advance_successions);
         self.read_own_letters();
+        self.review_voters();
         self.with_messages(Messages::advance);
         self.with_registers(Registers::advance);
         self.place_vacant();
@@ -293,7 +301,8 @@ impl Node {
         self.zones.tick(&self.ctx);
         self.queue.sweep(self.ctx.now.mono, &self.catalogue);
         self.tick_jobs();
-        self.tick_registers();
+        self.voters.tick(self.ctx.now.mono);
+        self.link_remote_voters();
         let load = self.load_now();
         self.membership.set_load(wire::encode(&load));
     }

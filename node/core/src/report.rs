@@ -295,18 +295,8 @@ impl Node {
             return Ok(None);
         }
         let spec = WorkloadSpec::decode(record.body()).map_err(|e| e.to_string())?;
-        if spec.deleted {
-            return Ok(None);
-        }
         let name = record.id().key.parse::<WorkloadName>().map_err(|e| e.to_string())?;
-        let release = Release::verify(
-            &spec.release,
-            &self.authority,
-            self.catalogue.guard(),
-            self.ctx.wall(),
-            &*self.ctx.check,
-        )
-        .map_err(|e| e.to_string())?;
+        let Some(release) = self.release_to_run(&name, &spec)? else { return Ok(None) };
         Ok(Some(Submission { name, route: spec.route, release }))
     }
 

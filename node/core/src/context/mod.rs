@@ -11,9 +11,9 @@ pub(crate) use outbox::{AfterCommit, Draft};
 
 use clock::{Clock, WRITTEN_AHEAD_MAX};
 use disk::Disk;
-use orbweave_model::{HlcClock, MeshId, Mono, NodeId, Now, Wall, limit};
+use orbweave_model::{HlcClock, MeshId, Mono, NodeId, Now, Signature, Wall, limit};
 use orbweave_state::record::{Opener, Record, RecordKind};
-use orbweave_trust::SecretKey;
+use orbweave_trust::{Domain, SecretKey};
 use outbox::Outbox;
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
@@ -97,6 +97,16 @@ impl Context {
     pub fn jitter(&mut self, from: Duration, to: Duration) -> Duration {
         let (from, to) = (from.as_millis() as u64, to.as_millis() as u64);
         Duration::from_millis(self.rng.random_range(from..=to.max(from)))
+    }
+
+    /// Signs a statement that travels inside records. It is a CBOR array and a record's payload is a map, so
+    /// neither passes for the other.
+    pub fn sign_statement(&self, statement: &[u8]) -> Signature {
+        self.key.sign(Domain::Record, &[self.mesh.as_bytes(), statement].concat())
+    }
+
+    pub fn is_signed_by(&self, node: NodeId, statement: &[u8], signature: &Signature) -> bool {
+        self.check.check(&node.into(), Domain::Record, &[self.mesh.as_bytes(), statement].concat(), signature)
     }
 
     /// The envelope of a record that this node signs now.

@@ -9,7 +9,8 @@ pub enum StoreError {
     /// It may have taken effect, or may do so later. Read before retrying a write that is not idempotent.
     #[error("{0}")]
     Indeterminate(String),
-    /// It had no effect, and a retry fails too: it exceeds a limit or is invalid.
+    /// It had no effect, and a retry fails too: it exceeds a limit or is invalid. In a batch this holds for one
+    /// key, and the others may have been written.
     #[error("{0}")]
     Refused(String),
 }

@@ -109,6 +109,11 @@ impl Leases {
         }
     }
 
+    /// Peers can remind this node only from now on.
+    pub fn await_reminder(&mut self, now: Mono) {
+        self.memory.began = now;
+    }
+
     /// What is to be written down of a loss.
     pub fn loss(&self) -> Option<Loss> {
         self.memory.loss()

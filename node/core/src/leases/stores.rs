@@ -1,100 +1,82 @@
-//! Who votes on the stores that the replicas of a workload share, and what this node must copy before it
-//! does. What voters keep of them is the business of `registers`.
+//! Whether this node votes on a workload's shared stores. `registers` holds their data, and `voters` decides
+//! what to copy.
 
-use super::view::View;
 use super::{Duty, Leases};
-use crate::common::Quorum;
 use crate::context::Context;
 use crate::exclusive::{Change, Exclusive};
 use orbweave_model::{Mono, NodeId, Wall, WorkloadName};
 
-/// The stores count as this slot where it is written down which data was copied after a loss of memory.
+/// The stores count as this slot in the record of the data that was copied after a loss of memory.
 const STORES: u32 = u32::MAX;
 
-/// Stores that this node has to copy.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct StoreCopy {
-    pub workload: WorkloadName,
-    /// By which change it is to vote on them.
-    pub change: Change,
-    /// Who has them.
-    pub sources: Vec<NodeId>,
-    /// How many of these must give what they have.
-    pub count: usize,
+/// This node's place among the voters of a workload.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(crate) struct Tenure {
+    /// The voter set that it joined last.
+    pub term: Change,
+    /// That is the current set, and it has not sealed it.
+    pub is_current: bool,
+    /// Its disk may lack writes that it acknowledged.
+    pub is_lost: bool,
+    /// It is sure that its disk lacks none. For a moment after a start it is neither.
+    pub remembers: bool,
+    /// It has finished the copy for the current set, and is about to join it.
+    pub has_copied: bool,
 }
 
 impl Leases {
-    fn keeps(&self, name: &WorkloadName) -> Option<(&Exclusive, Wall)> {
+    pub(super) fn keeps(&self, name: &WorkloadName) -> Option<(&Exclusive, Wall)> {
         match self.work.get(name)? {
             (voters, Duty::Keep(since)) => Some((voters, *since)),
             _ => None,
         }
     }
 
-    /// The change by which a node votes on the shared stores of a workload now, if it does.
+    /// The workloads that have voters.
+    pub fn groups(&self) -> impl Iterator<Item = (&WorkloadName, &Exclusive)> {
+        self.work.iter().map(|(name, (voters, _))| (name, voters))
+    }
+
+    /// The voter set in which this node votes on a workload's stores now, if it does.
     pub fn votes_on_stores(&self, (me, now): (NodeId, Mono), name: &WorkloadName) -> Option<Change> {
         let (voters, since) = self.keeps(name)?;
-        let votes = self.lends(me, name, voters) && self.remembers_stores(now, name, since);
+        let votes = self.lends(me, name, voters)
+            && self.memory.has_since(
+                &(name.clone(), STORES),
+                now,
+                self.remembered_since(name, voters, since),
+            );
         votes.then(|| voters.change())
     }
 
-    /// Whether a node is to have all that this one holds of them: it votes too, or follows this one.
-    pub fn gives_stores(&self, (me, now): (NodeId, Mono), name: &WorkloadName, to: NodeId) -> bool {
-        let Some((voters, since)) = self.keeps(name) else { return false };
-        let seals = self.terms.get(name).map_or(&[][..], |term| &term.seals);
-        let follows = || seals.iter().any(|seal| seal.voters.contains(&to));
-        let votes_too = self.lends(me, name, voters) && voters.lenders().contains(&to);
-        (votes_too || follows()) && self.remembers_stores(now, name, since)
-    }
-
-    fn remembers_stores(&self, now: Mono, name: &WorkloadName, since: Wall) -> bool {
-        // There is nobody to copy them from: what a sole voter has is all there is.
-        let is_alone = self.voters(name).is_some_and(|voters| voters.lenders().len() == 1);
-        let since = if is_alone { Wall(u64::MAX) } else { since };
-        self.memory.has_since(&(name.clone(), STORES), now, since)
-    }
-
-    /// What this node has to copy of a workload's stores before it votes on them.
-    pub fn store_copy(&self, ctx: &Context, view: &View<'_>, name: &WorkloadName) -> Option<StoreCopy> {
-        let (voters, since) = self.keeps(name)?;
-        let (workload, change) = (name.clone(), voters.change());
-        if self.lends(ctx.me, name, voters) {
-            let lost = self.memory.lost_since(&(name.clone(), STORES), ctx.now.mono, since);
-            let others = voters.lenders().iter().copied().filter(|node| *node != ctx.me);
-            let count = Quorum(voters.lenders()).size();
-            return lost.then(|| StoreCopy { workload, change, sources: others.collect(), count });
+    pub fn tenure(&self, (me, now): (NodeId, Mono), name: &WorkloadName) -> Tenure {
+        let Some(voters) = self.voters(name) else { return Tenure::default() };
+        let slot = (name.clone(), STORES);
+        let since = self.keeps(name).map(|(_, since)| self.remembered_since(name, voters, since));
+        Tenure {
+            term: self.change_of(name),
+            is_current: self.lends(me, name, voters),
+            is_lost: since.is_some_and(|since| self.memory.lost_since(&slot, now, since)),
+            remembers: since.is_none_or(|since| self.memory.has_since(&slot, now, since)),
+            has_copied: self.successions.get(name).is_some_and(|next| next.has_stores(voters.change())),
         }
-        let succession = self.successions.get(name).filter(|succession| succession.is_for(change))?;
-        let next = voters.next.as_ref().filter(|next| next.voters.contains(&ctx.me))?;
-        if succession.has_stores() || change.number() <= self.change_of(name).number() {
-            return None;
-        }
-        let votes = view.others.votes_of(name);
-        let follow = |(node, votes): &&(NodeId, crate::voting::Votes)| {
-            *node != ctx.me && next.voters.contains(node) && votes.change == Some(change)
-        };
-        let followers: Vec<NodeId> = votes.iter().filter(follow).map(|(node, _)| *node).collect();
-        if followers.len() >= Quorum(&next.voters).size() {
-            // They have all that is done, so that one suffices for what this node had to be forgotten.
-            return Some(StoreCopy { workload, change, sources: followers, count: 1 });
-        }
-        let count = Quorum(&voters.voters).size();
-        let sealed = self.sealed(view, name, &voters.voters, next);
-        let sources = sealed.into_keys().collect();
-        Some(StoreCopy { workload, change, sources, count })
     }
 
-    /// All stores that this node has to copy.
-    pub fn store_copies(&self, ctx: &Context, view: &View<'_>) -> Vec<StoreCopy> {
-        let copies = self.work.keys().filter_map(|name| self.store_copy(ctx, view, name));
-        copies.filter(|copy| copy.sources.len() >= copy.count).collect()
-    }
-
-    /// It has copied them.
-    pub fn on_stores_copied(&mut self, ctx: &mut Context, name: &WorkloadName, change: Change) {
+    /// This node has copied a workload's stores: for this voter set, or ahead of joining one.
+    pub fn on_stores_copied(&mut self, ctx: &mut Context, name: &WorkloadName, change: Option<Change>) {
         self.on_copied(ctx, &(name.clone(), STORES));
         if let Some(succession) = self.successions.get_mut(name) {
             succession.note_stores(change);
         }
+    }
+
+    /// The time since which this node must remember. A sole voter has nobody to copy from: what it has is all
+    /// there is.
+    fn remembered_since(&self, name: &WorkloadName, voters: &Exclusive, since: Wall) -> Wall {
+        let own_set = match &voters.next {
+            Some(next) if next.after == self.change_of(name) => &voters.voters,
+            _ => voters.lenders(),
+        };
+        if own_set.len() == 1 { Wall(u64::MAX) } else { since }
     }
 }

@@ -11,8 +11,8 @@
 //!
 //! No holder learns of it: it asks both, and has a slot while most of either lend it.
 //!
-//! Two changes of the same voters, made on two sides of a partition, may each be sealed by some. If
-//! neither has a majority, nobody lends the work any more.
+//! `voters` agrees on each change before anybody seals. Two changes that specifications name, on two sides of a
+//! partition, may each be sealed by some. If neither has a majority, nobody lends the work any more.
 
 use super::view::View;
 use super::voter::{Grant, highest_ballot};
@@ -31,6 +31,8 @@ use std::time::Duration;
 
 /// Voters that do not give their data are asked again after this.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
+/// A late voter stops waiting for the data of the previous voters after this.
+const INHERITED_WITHIN: Duration = Duration::from_secs(10);
 /// Slots of which the data is asked for at a time: each may be half a mebibyte.
 const SLOTS_AT_ONCE_MAX: usize = 4;
 /// Changes of which a voter keeps its seals.
@@ -66,23 +68,20 @@ pub(crate) struct Succession {
     change: Change,
     /// Whose data it has, by slot.
     heard: BTreeMap<u32, BTreeSet<NodeId>>,
-    /// Whether it has the stores that replicas share.
-    has_stores: bool,
+    /// When this node learned of it.
+    began: Mono,
+    /// The change for which it has copied the shared stores.
+    copied_for: Option<Change>,
     asked: Option<Mono>,
 }
 
 impl Succession {
-    pub fn is_for(&self, change: Change) -> bool {
-        self.change == change
+    pub fn has_stores(&self, change: Change) -> bool {
+        self.copied_for == Some(change)
     }
 
-    pub fn has_stores(&self) -> bool {
-        self.has_stores
-    }
-
-    /// The shared stores are copied, if that was for this change.
-    pub fn note_stores(&mut self, change: Change) {
-        self.has_stores |= self.change == change;
+    pub fn note_stores(&mut self, change: Option<Change>) {
+        self.copied_for = change.or(self.copied_for);
     }
 }
 
@@ -157,6 +156,9 @@ impl Leases {
                 before.lease_ms
             ));
         }
+        if *after == before.restarted_with(after.lenders().to_vec()) {
+            return Ok(());
+        }
         if *after != before.followed_by(after.lenders().to_vec()) {
             return Err(format!("{name} has other voters: `orbweave voters` says which, and changes them"));
         }
@@ -169,8 +171,8 @@ impl Leases {
         let lives = |voters: &[NodeId]| Quorum(voters).is_most(&is_here);
         if !lives(before.lenders()) {
             return Err(format!(
-                "this node does not see most of the voters of {name}, and nobody can follow them without them: ask a \
-                 node of their zone, or once they are back; if they are lost for good, choose another name"
+                "this node does not see a majority of the voters of {name}, which is needed to replace them: retry \
+                 when they are back, or run `orbweave store recover {name}` if they are lost for good"
             ));
         }
         if !lives(after.lenders()) {
@@ -197,7 +199,8 @@ impl Leases {
             }
             let succession = self.successions.entry(name.clone()).or_default();
             if succession.change != next.change {
-                *succession = Succession { change: next.change, ..Succession::default() };
+                let (began, copied_for) = (ctx.now.mono, succession.copied_for);
+                *succession = Succession { change: next.change, began, copied_for, ..Succession::default() };
             }
             self.follow(ctx, view, &name, &voters, &next, time);
         }
@@ -248,7 +251,17 @@ impl Leases {
     ) {
         let sealed = self.sealed(view, name, voters, next);
         let majority = if plant::on(Plant::FollowsUnsealed) { 0 } else { Quorum(voters).size() };
-        let lent = if is_followed(&view.others.votes_of(name), next) {
+        let Some(succession) = self.successions.get(name) else { return };
+        // While the previous voters respond, a late voter takes their data too, so that there are three copies.
+        let alive = sealed.keys().filter(|voter| **voter == ctx.me || view.others.is_alive(**voter)).count();
+        let inherits = alive >= majority && ctx.now.mono < succession.began + INHERITED_WITHIN;
+        let lent = if let Some((stores, _)) = self.keeps(name) {
+            // The copy has established that a majority sealed.
+            if !succession.has_stores(next.change) && !stores.is_restart() {
+                return;
+            }
+            BTreeMap::new()
+        } else if !inherits && is_followed(&view.others.votes_of(name), next) {
             // It was away, and those before may be gone. Most of the others have all of it, so that
             // each majority has one of these.
             BTreeMap::new()
@@ -261,15 +274,10 @@ impl Leases {
         if voters.contains(&ctx.me) && !sealed.contains_key(&ctx.me) {
             return;
         }
-        let Some(succession) = self.successions.get(name) else { return };
         let lacks = |slot: &u32| succession.heard.get(slot).map_or(0, BTreeSet::len) < majority;
         let lacked: Vec<u32> = lent.keys().copied().filter(lacks).collect();
         if !lacked.is_empty() {
             return self.ask_for_data(ctx, name, &lacked, &sealed);
-        }
-        if self.store_copy(ctx, view, name).is_some() {
-            // Registers copy them meanwhile.
-            return;
         }
         let until = ctx.now.mono + time;
         // Under a new ballot, so that holders open their data anew: what those before had of it may
@@ -366,7 +374,7 @@ fn is_followed(votes: &[(NodeId, Votes)], next: &Successors) -> bool {
 /// Who lends in the end, where most of those that a specification names have sealed. Where the
 /// specification does not name the next voters, only those seals do: if they are lost for good
 /// before the next deployment, nobody lends once their records have expired.
-fn succeeded(mut exclusive: Exclusive, votes: &[(NodeId, Votes)]) -> Exclusive {
+pub(crate) fn succeeded(mut exclusive: Exclusive, votes: &[(NodeId, Votes)]) -> Exclusive {
     // Of two changes that people asked for at once the specification may name the other.
     if let Some(next) = &mut exclusive.next
         && let Some(sealed) = sealed_for(&exclusive.voters, next.after, votes)
@@ -380,7 +388,7 @@ fn succeeded(mut exclusive: Exclusive, votes: &[(NodeId, Votes)]) -> Exclusive {
 }
 
 /// Who lends after some voters, as most of them say.
-fn sealed_for(voters: &[NodeId], after: Change, votes: &[(NodeId, Votes)]) -> Option<Successors> {
+pub(crate) fn sealed_for(voters: &[NodeId], after: Change, votes: &[(NodeId, Votes)]) -> Option<Successors> {
     let own = || votes.iter().filter(|(voter, _)| voters.contains(voter)).map(|(_, votes)| votes);
     let is_next = |seal: &&Successors| {
         seal.after == after

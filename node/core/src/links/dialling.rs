@@ -18,6 +18,8 @@ const DIAL_AGAIN: Backoff = Backoff { first: Duration::from_secs(1), longest: Du
 /// Between two attempts to reach any of those that are lost while there is no link at all: another process with
 /// this node's key may have taken them, and only over a link is that found out.
 const DIAL_ALONE: Backoff = Backoff { first: Duration::from_secs(2), longest: DIAL_AGAIN.longest };
+/// The longest pause between two attempts to reach a voter in another zone: stores may wait for it.
+const DIAL_PINNED_MAX: Duration = Duration::from_secs(16);
 /// A node that starts finds the others within this, or reports those that it does not reach.
 const SEEKS: Duration = Duration::from_secs(5);
 /// Attempts after which a node counts as lost, if membership does not say so before.
@@ -46,6 +48,8 @@ pub(super) struct Peer {
     found: Vec<SocketAddr>,
     /// A `--peer` flag or a ticket named it.
     is_configured: bool,
+    /// It is a voter in another zone, so it is dialled although this node is no gateway.
+    is_pinned: bool,
     /// Only discovery reported it, so it may belong to another mesh.
     is_only_discovered: bool,
     /// The addresses in its last record, also after that expired.
@@ -64,6 +68,11 @@ pub(super) struct Peer {
 impl Peer {
     pub fn is_remote(&self) -> bool {
         self.zone.is_some()
+    }
+
+    /// Between zones only gateways talk, and the users of voters.
+    fn is_wanted(&self, speaks_remotely: bool) -> bool {
+        !self.is_remote() || speaks_remotely || self.is_pinned
     }
 
     fn has_address(&self) -> bool {
@@ -225,6 +234,33 @@ impl Links {
         peer.is_linked
     }
 
+    /// Keeps a link to a voter in another zone.
+    pub fn pin(&mut self, ctx: &Context, node: NodeId, zone: &str, addresses: Vec<SocketAddr>) {
+        let peer = self.peers.entry(node).or_default();
+        let is_new = !std::mem::replace(&mut peer.is_pinned, true) | peer.add_found(addresses);
+        if is_new && !peer.is_linked {
+            peer.dial_by(peer.dialled_at.map_or(ctx.now.mono, |at| ctx.now.mono.max(at + DIAL_AGAIN.first)));
+            self.next_dials = ctx.now.mono;
+            self.unlinked.insert(node);
+        }
+        // A linked peer reports its zone itself, and is greeted then.
+        if !peer.is_linked && peer.zone.is_none() {
+            self.set_zone(node, Some(zone));
+        }
+        self.pinned.insert(node);
+    }
+
+    /// Stops seeking the pinned peers other than these.
+    pub fn keep_pinned(&mut self, kept: &BTreeSet<NodeId>) {
+        for node in self.pinned.extract_if(.., |node| !kept.contains(node)) {
+            self.peers.get_mut(&node).into_iter().for_each(|peer| peer.is_pinned = false);
+        }
+    }
+
+    pub fn has_pinned(&self) -> bool {
+        !self.pinned.is_empty()
+    }
+
     /// A node is of this zone, or of another one. Whether that is news of a peer.
     pub fn set_zone(&mut self, node: NodeId, other: Option<&str>) -> bool {
         let Some(peer) = self.peers.get_mut(&node) else { return false };
@@ -267,7 +303,7 @@ impl Links {
 
     /// When a peer is dialled, if nothing new is heard of it; or when to look again.
     fn dials_at(&self, view: &View<'_>, node: NodeId, speaks_remotely: bool) -> Option<Mono> {
-        let peer = self.peers.get(&node).filter(|peer| !peer.is_remote() || speaks_remotely)?;
+        let peer = self.peers.get(&node).filter(|peer| peer.is_wanted(speaks_remotely))?;
         let turn = if is_lost(view, node, peer, self.is_alone()) {
             self.next_lost[usize::from(peer.is_remote())]
         } else {
@@ -282,7 +318,7 @@ impl Links {
     fn dial_who_is_due(&mut self, ctx: &mut Context, view: &View<'_>, speaks_remotely: bool) {
         let now = ctx.now.mono;
         let due = |id: &NodeId| {
-            let peer = self.peers.get(id).filter(|peer| !peer.is_remote() || speaks_remotely)?;
+            let peer = self.peers.get(id).filter(|peer| peer.is_wanted(speaks_remotely))?;
             Some((peer.next_dial.filter(|at| *at <= now)?, *id))
         };
         let mut due: Vec<(Mono, NodeId)> = self.unlinked.iter().filter_map(due).collect();
@@ -304,7 +340,9 @@ impl Links {
             peer.is_expected = false;
             peer.attempts = peer.attempts.saturating_add(1);
             let is_last = peer.is_only_discovered && peer.attempts >= DISCOVERED_ATTEMPTS_MAX;
-            peer.next_dial = (!is_last).then(|| now + DIAL_AGAIN.after(peer.attempts));
+            let pause = DIAL_AGAIN.after(peer.attempts);
+            let pause = if peer.is_pinned { pause.min(DIAL_PINNED_MAX) } else { pause };
+            peer.next_dial = (!is_last).then(|| now + pause);
             peer.dialled_at = Some(now);
             let addresses = peer.addresses();
             ctx.emit(if view.may_only_renew {
@@ -377,6 +415,6 @@ impl Links {
 /// does not: behind NAT it may be the only one that can be dialled.
 fn is_lost(view: &View<'_>, node: NodeId, peer: &Peer, is_alone: bool) -> bool {
     let is_down = || matches!(view.others.state(node), MemberState::Down | MemberState::Left);
-    let skips_the_queue = peer.is_expected || (is_alone && peer.is_configured);
+    let skips_the_queue = peer.is_expected || peer.is_pinned || (is_alone && peer.is_configured);
     !skips_the_queue && (peer.attempts >= SOUGHT || is_down())
 }

@@ -20,6 +20,8 @@ pub(crate) struct Links {
     peers: BTreeMap<NodeId, Peer>,
     /// Of those, the ones without a link.
     unlinked: BTreeSet<NodeId>,
+    /// Voters in other zones that this node depends on.
+    pinned: BTreeSet<NodeId>,
     /// None of them is dialled before.
     next_dials: Mono,
     /// When one of those that are lost is dialled next: of this zone, and of others.
@@ -51,6 +53,7 @@ impl Links {
         Self {
             peers: BTreeMap::new(),
             unlinked: BTreeSet::new(),
+            pinned: BTreeSet::new(),
             next_dials: now,
             next_lost: [now; 2],
             dials_alone: 0,

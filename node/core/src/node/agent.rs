@@ -162,7 +162,7 @@ impl Node {
 
     /// What is free here, and how much is held.
     pub(crate) fn load_now(&self) -> Load {
-        let (jobs, writes) = (self.worker.in_use(), self.ctx.disk.writes());
+        let (jobs, writes) = (self.taken_beside_slots(), self.ctx.disk.writes());
         Load {
             free: self.agent.free(&self.info.capacity, jobs, writes),
             slots: self.agent.slots().len() as u32,
@@ -289,7 +289,7 @@ impl Place for Node {
     }
 
     fn taken_by_jobs(&self) -> Resources {
-        self.worker.in_use()
+        self.taken_beside_slots()
     }
 
     fn relieves(&self, holder: NodeId) -> bool {

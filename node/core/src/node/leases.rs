@@ -7,6 +7,7 @@ use crate::exclusive::Exclusive;
 use crate::leases::view::{Others, View};
 use crate::leases::{Duty, Leases, NOT_LENT, OUT_OF_REACH};
 use crate::node::Node;
+use crate::node::voters::seen;
 use crate::node_info::NodeInfo;
 use crate::voting::{Vote, Votes};
 use orbweave_model::plant::{self, Plant};
@@ -78,6 +79,15 @@ impl Node {
                 Some((stores.voters.clone(), Duty::Keep(stores.since)))
             })
         });
+        let said = said.map(|(first, duty)| {
+            let seen = seen(self.records.store(), name, matches!(duty, Duty::Keep(_)));
+            (self.voters.resolve(&self.ctx, name, &seen, first), duty)
+        });
+        if said.as_ref().map(|(voters, _)| voters) != self.leases.voters(name) {
+            self.voters.touch(name);
+            // Where its replicas can run, and which zones need its component, depends on the voters.
+            self.queue.enqueue(name.clone());
+        }
         self.with_leases(|leases, ctx, view| leases.note_voters(ctx, view, name, said));
     }
 
@@ -92,6 +102,7 @@ impl Node {
 
     /// What this node lent in a life before, as its disk says.
     pub(crate) fn restore_votes(&mut self) {
+        self.restore_rosters();
         if plant::on(Plant::VoterForgets) {
             return;
         }
@@ -130,26 +141,30 @@ impl Node {
     /// Whether most of the voters that are to lend a workload's slots say that they do: only then
     /// may others follow them.
     pub fn is_lent_as_said(&self, name: &WorkloadName) -> bool {
-        self.leases.is_lent_as_said(name, &votes_of(self.records.store(), name))
+        self.leases.is_lent_as_said(name, &self.votes_on(name))
     }
 
     /// Whether a new specification may name these voters, and why not.
     pub fn may_be_lent_by(&self, name: &WorkloadName, after: &Exclusive) -> Result<(), String> {
         let is_here =
             |voter: &NodeId| *voter == self.ctx.me || self.membership.state(*voter) == MemberState::Alive;
-        self.leases.may_be_lent_by(name, after, &votes_of(self.records.store(), name), is_here)
+        self.leases.may_be_lent_by(name, after, &self.votes_on(name), is_here)
     }
 
     /// Who voted how on a slot, as their records say.
     pub fn votes(&self, name: &WorkloadName, slot: u32) -> Vec<(NodeId, Vote)> {
-        let votes = votes_of(self.records.store(), name).into_iter();
+        let votes = self.votes_on(name).into_iter();
         votes.filter_map(|(voter, votes)| Some((voter, votes.on(slot)?))).collect()
+    }
+
+    fn votes_on(&self, name: &WorkloadName) -> Vec<(NodeId, Votes)> {
+        votes_of(self.records.store(), &self.catalogue, name)
     }
 }
 
-pub(super) fn votes_of(store: &Store, name: &WorkloadName) -> Vec<(NodeId, Votes)> {
-    let read = |record: &Record| Some((record.id().author.into(), Votes::decode(record.body()).ok()?));
-    store.rivals(RecordKind::VOTE, name.as_str()).filter_map(read).collect()
+fn votes_of(store: &Store, catalogue: &Catalogue, name: &WorkloadName) -> Vec<(NodeId, Votes)> {
+    let is_stores = catalogue.workloads().get(name).is_some_and(|desired| desired.spec.exclusive.is_none());
+    seen(store, name, is_stores).votes
 }
 
 struct Rest<'a> {
@@ -170,7 +185,7 @@ impl Others for Rest<'_> {
     }
 
     fn votes_of(&self, name: &WorkloadName) -> Vec<(NodeId, Votes)> {
-        votes_of(self.store, name)
+        votes_of(self.store, self.catalogue, name)
     }
 
     fn might_run(&self, name: &WorkloadName) -> bool {

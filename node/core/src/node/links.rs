@@ -104,6 +104,7 @@ impl Node {
 
     /// A new link to another zone: records for the whole mesh are compared at once.
     pub(crate) fn greet_remote(&mut self, peer: NodeId, again: bool) {
+        self.await_remote_reminder();
         self.zones.request_review();
         self.ctx.emit(Output::RoutesChanged);
         self.zones.on_link(self.ctx.now.mono, peer);

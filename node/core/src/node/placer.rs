@@ -72,7 +72,11 @@ impl Node {
             let mut rng = self.ctx.rng.clone();
             let best = self.placer.choose(&self.placer_view(), &round, &lot, &mut rng);
             self.ctx.rng = rng;
-            let best = best.filter(|best| !self.has_remote_voters(&lot.0) && self.may_fetch(best.to, &lot.0));
+            let best = best.filter(|best| {
+                // A satellite has no links to other zones.
+                let is_apart = self.links.is_scheduled(best.to) && self.has_remote_voters(&lot.0);
+                !is_apart && self.reaches_voters(&lot.0) && self.may_fetch(best.to, &lot.0)
+            });
             let Some(best) = best else {
                 round.on_unplaced(lot);
                 continue;

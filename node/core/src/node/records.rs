@@ -8,6 +8,7 @@ use crate::event::{Event, EventKind};
 use crate::io::Output;
 use crate::message::Message;
 use crate::protocol::body::{self, NodeBody};
+use crate::protocol::roster::{has_support, with_support};
 use crate::records::{Merged, Staged, View, order};
 use crate::summary::Summary;
 use orbweave_model::plant::{self, Plant};
@@ -64,6 +65,9 @@ impl Node {
             }
             self.remind(&record);
         }
+        if kind == RecordKind::ROSTER {
+            self.remind_by_roster(&record);
+        }
         if !self.records.is_news(&self.ctx, &record) {
             return;
         }
@@ -81,6 +85,9 @@ impl Node {
             self.ctx.hlc.observe(record.hlc());
             if kind == RecordKind::VOTE {
                 return self.contradict_votes(key);
+            }
+            if kind == RecordKind::ROSTER {
+                self.adopt_roster(&record);
             }
             if kind == RecordKind::CLAIM
                 && let Ok(name) = key.parse::<WorkloadName>()
@@ -141,13 +148,9 @@ impl Node {
         let RecordId { kind, key, author } = record.id();
         let node = NodeId::from(*author);
         match *kind {
-            RecordKind::VOTE => {
-                if let Ok(name) = key.parse::<WorkloadName>() {
-                    self.note_voters(&name);
-                }
-            }
             RecordKind::NODE => {
                 if let Ok(body) = NodeBody::of(record) {
+                    self.note_release(node, body.has_rosters);
                     self.on_node_info(node, &body, record.hlc().wall);
                 }
             }
@@ -164,6 +167,7 @@ impl Node {
             }
             RecordKind::SUMMARY => {
                 if let Ok(summary) = record.read(Summary::decode) {
+                    self.note_release(node, has_support(record.body()));
                     self.on_summary(node, summary);
                 }
             }
@@ -183,6 +187,7 @@ impl Node {
         match id.kind {
             RecordKind::NODE => {
                 self.nodes.remove(&node);
+                self.released.remove(&node);
                 self.links.forget_plan(node);
                 self.partition.on_found(node);
                 self.enqueue_claims_of(node);
@@ -196,13 +201,26 @@ impl Node {
                     self.queue.enqueue(name);
                 }
             }
-            RecordKind::SUMMARY => self.zones.drop_summary(node),
+            RecordKind::SUMMARY => {
+                self.zones.drop_summary(node);
+                if !self.nodes.contains_key(&node) {
+                    self.released.remove(&node);
+                }
+            }
             RecordKind::ALLOTMENT => {
                 if let Ok(name) = id.key.parse::<WorkloadName>() {
                     self.with_zones(|zones, ctx, _| zones.drop_allotment(ctx, &name, node));
                 }
             }
             _ => self.review_rivals(id),
+        }
+    }
+
+    fn note_release(&mut self, node: NodeId, has_rosters: bool) {
+        if has_rosters {
+            self.released.remove(&node);
+        } else {
+            self.released.insert(node);
         }
     }
 
@@ -222,6 +240,11 @@ impl Node {
             RecordKind::QUOTA => {
                 if let Ok(namespace) = id.key.parse::<Namespace>() {
                     self.with_catalogue(|catalogue, ctx, view| catalogue.review_quota(ctx, view, &namespace));
+                }
+            }
+            RecordKind::VOTE | RecordKind::ROSTER | RecordKind::VOTER_ORDER => {
+                if let Ok(name) = id.key.parse::<WorkloadName>() {
+                    self.note_voters(&name);
                 }
             }
             // The driver looks at what workloads may use whenever routes change.
@@ -317,6 +340,7 @@ impl Node {
             self.ctx.emit(Output::Publish { bytes: record.bytes().to_vec() });
         }
         self.push_to_placers(record);
+        self.push_to_voters(record);
         self.with_sync(|sync, ctx, view| sync.spread(ctx, view, record));
         self.with_sync(|sync, ctx, view| sync.spread_remote(ctx, view, record));
     }
@@ -378,6 +402,8 @@ impl Node {
         }
         self.info.coordinate = Some(self.links.coordinate()).filter(Coordinate::is_sure);
         let body = self.info.encode_with(self.identity.own);
+        let body = if self.has_rosters() { with_support(&body) } else { body };
+        let body = self.with_admission_flag(&body);
         self.publish(RecordKind::NODE, &self.ctx.me.to_string(), body, Vec::new());
     }
 

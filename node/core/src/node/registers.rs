@@ -1,27 +1,21 @@
 //! Stores that replicas share, and what they see of the rest of the node.
 
-use crate::catalogue::{Catalogue, Desired};
+use crate::catalogue::Desired;
 use crate::context::Context;
-use crate::cordon::Service;
+use crate::durability::{FetchOutcome, StoreEvent};
 use crate::exclusive::{Change, Exclusive};
-use crate::io::Output;
-use crate::leases::{Leases, StoreCopy};
+use crate::io::{CommandId, Output};
 use crate::letter::Letter;
-use crate::message::Message;
+use crate::links::Links;
 use crate::node::Node;
-use crate::node::leases::votes_of;
-use crate::node_info::NodeInfo;
-use crate::register::STORE_BYTES;
+use crate::node::voters::{Members, Sources, output, short_output, sources};
+use crate::protocol::extension::Standing;
+use crate::register::{STORE_BYTES, StoreRequest};
 use crate::registers::view::{Others, Since, Terms, View, Voters};
-use crate::registers::{Registers, StoreOutput, choosing};
-use crate::report::MemberReport;
+use crate::registers::{Copied, Registers, StoreOutput};
+use crate::voters::repaired_now;
 use crate::{migration, object};
-use orbweave_model::uses::PROVIDES;
-use orbweave_model::{Labels, Mono, NodeId, WorkloadName, limit};
-use orbweave_state::membership::MemberState;
-use orbweave_state::store::Store;
-use std::collections::BTreeMap;
-use std::sync::Arc;
+use orbweave_model::{NodeId, Resources, WorkloadName};
 use std::time::Duration;
 
 impl Node {
@@ -30,26 +24,29 @@ impl Node {
         &mut self,
         act: impl FnOnce(&mut Registers, &mut Context, &View<'_>) -> T,
     ) -> T {
-        let (me, now) = (self.ctx.me, self.ctx.now.mono);
-        let rest = Rest {
-            me,
-            now,
-            records: self.records.store(),
-            nodes: &self.nodes,
-            leases: &self.leases,
-            catalogue: &self.catalogue,
-        };
+        let rest = Rest { all: sources!(self), links: &self.links, voters: &self.voters };
         let result = act(&mut self.registers, &mut self.ctx, &View { others: &rest });
-        for (name, change) in self.registers.take_copied() {
-            self.leases.on_stores_copied(&mut self.ctx, &name, change);
+        for (name, copied) in self.registers.take_copied() {
+            match copied {
+                Copied::Prepared => self.leases.on_stores_copied(&mut self.ctx, &name, None),
+                Copied::For(change) => self.leases.on_stores_copied(&mut self.ctx, &name, Some(change)),
+                Copied::CaughtUp => self.voters.on_caught_up(&mut self.ctx, &name),
+            }
+            self.voters.touch(&name);
+        }
+        for (user, name) in self.registers.take_outdated() {
+            self.update_user(user, &name);
         }
         result
     }
 
-    /// Copies what this node lacks of them before it votes.
-    pub(crate) fn tick_registers(&mut self) {
-        let copies: Vec<StoreCopy> = self.with_leases(|leases, ctx, view| leases.store_copies(ctx, view));
-        self.with_registers(|registers, ctx, _| registers.want_copies(ctx, copies));
+    /// Starts an operation. The end of an upload comes with the nodes that have its bytes.
+    pub(super) fn operate(&mut self, id: CommandId, request: StoreRequest, holders: Option<Vec<NodeId>>) {
+        let has_voters = self.leases.voters(&request.workload).is_some();
+        if has_voters && self.remote_voters.note_use(self.ctx.now.mono, &request.workload) {
+            self.link_remote_voters();
+        }
+        self.with_registers(|registers, ctx, view| registers.operate(ctx, view, id, (request, holders)));
     }
 
     /// An input that concerned shared stores alone: all other parts stay as they are.
@@ -63,14 +60,18 @@ impl Node {
     }
 
     pub(crate) fn poll_register_letter(&mut self) -> Option<Output> {
-        let (to, messages) = self.registers.poll_letter()?;
-        let bytes = Letter::Registers(messages).encode();
-        let datagram = Message::Registers(&bytes).encode();
-        if datagram.len() <= limit::DATAGRAM_BYTES_MAX {
-            // A stream of its own costs ten times as much.
-            return Some(Output::Datagram { to, bytes: datagram });
+        match self.registers.poll_letter() {
+            Some((to, messages)) => Some(short_output(to, Letter::Registers(messages).encode())),
+            None => self.registers.poll_copy().map(|(to, message)| output(to, &message)),
         }
-        Some(Output::Letter { to, bytes })
+    }
+
+    /// What jobs and stores take of this node's capacity.
+    pub(super) fn taken_beside_slots(&self) -> Resources {
+        let jobs = self.worker.in_use();
+        // In whole MiB, so that the reported load does not change with every write.
+        let stores = self.registers.memory() >> 20 << 20;
+        Resources { memory_bytes: jobs.memory_bytes.saturating_add(stores), ..jobs }
     }
 
     /// Who keeps the stores that the replicas of a workload share.
@@ -78,19 +79,10 @@ impl Node {
         self.leases.voters(workload).filter(|_| self.leases.exclusive(workload).is_none())
     }
 
-    /// The nodes that are to keep them: alive, in service and of this zone.
+    /// The nodes that are to keep them: the first voters, or the current ones after a repair.
     pub fn choose_store_voters(&self, workload: &WorkloadName) -> Vec<NodeId> {
-        let members = self.members();
-        let keeps = |member: &&MemberReport| {
-            member.state == MemberState::Alive
-                && self.service(member.node) == Service::Open
-                && !member.info.is_scheduled()
-                && member.info.labels.get(PROVIDES).is_some()
-        };
-        let able: BTreeMap<NodeId, &Labels> =
-            members.iter().filter(keeps).map(|member| (member.node, &member.info.labels)).collect();
-        let kept = self.store_voters(workload).map(Exclusive::lenders).unwrap_or_default();
-        choosing::choose(workload, &able, kept)
+        let repaired = self.with_group(workload, |group| (!group.is_dropped).then(|| repaired_now(group)));
+        repaired.flatten().unwrap_or_else(|| self.first_voters(workload, false))
     }
 
     /// Whether this node votes on them now. One that lost its memory does not before it copied them.
@@ -105,41 +97,53 @@ impl Node {
 
     /// What to do next about shared stores. Drain it after [`Node::poll_output`].
     pub fn poll_store_output(&mut self) -> Option<StoreOutput> {
-        self.registers.poll_output()
+        loop {
+            match self.registers.poll_event()? {
+                StoreEvent::Completed { id, result } => {
+                    return Some(StoreOutput::Answered { id, result: result.map_err(|e| e.to_string()) });
+                }
+                // A driver that uses this method copies the bytes of objects by itself.
+                StoreEvent::FetchObject(fetch) => self.with_registers(|registers, ctx, _| {
+                    registers.note_object_fetched(ctx, fetch.id, &FetchOutcome::Stored);
+                }),
+            }
+        }
     }
 }
 
 struct Rest<'a> {
-    me: NodeId,
-    now: Mono,
-    records: &'a Store,
-    nodes: &'a BTreeMap<NodeId, Arc<NodeInfo>>,
-    leases: &'a Leases,
-    catalogue: &'a Catalogue,
+    all: Sources<'a>,
+    links: &'a Links,
+    voters: &'a crate::voters::Voters,
 }
 
 impl Others for Rest<'_> {
     fn voters(&self, workload: &WorkloadName) -> Option<Voters> {
-        let voters = self.leases.voters(workload)?;
+        let voters = self.all.leases.voters(workload)?;
         Some(Voters { change: voters.change(), nodes: voters.lenders().to_vec() })
     }
 
     fn votes_by(&self, workload: &WorkloadName) -> Option<Change> {
-        self.leases.votes_on_stores((self.me, self.now), workload)
+        self.all.leases.votes_on_stores((self.all.me, self.all.now), workload)
     }
 
     fn may_use(&self, node: NodeId) -> bool {
-        // Whoever is a member may say that it runs the workload: to ask for its claim would guard nothing.
-        node == self.me || self.nodes.contains_key(&node)
+        // Any member may claim that it runs the workload, so to check its claim would guard nothing.
+        node == self.all.me || self.all.nodes.contains_key(&node) || self.links.is_remote(node)
+    }
+
+    fn as_source(&self, workload: &WorkloadName, to: NodeId, base: Change) -> Option<(Standing, bool)> {
+        Members::new(self.all, workload).group()?.as_source(to, base, self.voters.discarded(workload))
     }
 
     fn may_copy(&self, workload: &WorkloadName, node: NodeId) -> bool {
-        self.leases.gives_stores((self.me, self.now), workload, node)
+        let members = Members::new(self.all, workload);
+        members.group().is_some_and(|group| group.gives_all_to(node, self.voters.discarded(workload)))
     }
 
     fn terms(&self, workload: &WorkloadName, store: &str) -> Option<Terms> {
         let name = store.split('@').next()?;
-        let uses = &self.catalogue.workloads().get(workload)?.uses;
+        let uses = &self.all.catalogue.workloads().get(workload)?.uses;
         if let Some(container) = object::container_of(name) {
             let bytes_max = uses.mesh_container_bytes(container)?;
             return Some(Terms { bytes_max, lifetime: None });
@@ -154,13 +158,13 @@ impl Others for Rest<'_> {
     }
 
     fn is_replaced(&self, workload: &WorkloadName) -> bool {
-        let is_other = |voters: &Exclusive| !voters.lenders().contains(&self.me);
-        self.leases.voters(workload).is_some_and(is_other)
-            && self.leases.is_lent_as_said(workload, &votes_of(self.records, workload))
+        // The voters may have changed since the last review.
+        let is_other = |voters: &Exclusive| !voters.lenders().contains(&self.all.me);
+        self.voters.is_replaced(workload) && self.all.leases.voters(workload).is_some_and(is_other)
     }
 
     fn since(&self, workload: &WorkloadName) -> Since {
-        match self.catalogue.workloads().get(workload) {
+        match self.all.catalogue.workloads().get(workload) {
             Some(desired) if desired.drops_stores => Since::Deleted,
             Some(Desired { stores: Some(stores), .. }) => Since::Time(stores.since),
             _ => Since::Unknown,

@@ -76,6 +76,7 @@ impl Node {
         }
         self.sync.finish(&mut self.ctx, id, &step);
         if step.finished {
+            self.on_reconciled(id.peer);
             self.exchanged(id, true);
         }
         Some(step)

@@ -1,69 +1,246 @@
-//! Automatic replacement of voters, and its reports.
-#![allow(unused_variables)]
+//! Connects the choice of voters to the rest of the node.
 
-use crate::durability::{FetchOutcome, GroupReport, Risk, StoreError, StoreEvent, UploadQuorum};
-use crate::exclusive::Exclusive;
-use crate::io::{CommandId, Input};
+mod api;
+mod members;
+
+use crate::context::Context;
+use crate::durability::VoterOrder;
+use crate::io::Output;
+use crate::message::Message;
 use crate::node::Node;
-use crate::register::StoreRequest;
-use crate::registers::StoreOutput;
-use orbweave_model::{NodeId, Now, WorkloadName};
-use std::time::Duration;
+use crate::protocol::extension::Extension;
+use crate::protocol::roster::Roster;
+use crate::voters::view::{Local, Seen};
+use crate::voting::Votes;
+use orbweave_model::{NodeId, WorkloadName, limit, wire};
+use orbweave_state::record::{Record, RecordId, RecordKind};
+use orbweave_state::store::Store;
+use orbweave_state::sync::WireVersion;
+use std::collections::BTreeSet;
+use std::sync::Arc;
 
-#[doc(hidden)]
+pub(super) use members::{Members, Sources, sources};
+
 impl Node {
-    /// The next work for the driver. Drain it after [`Node::poll_output`].
-    pub fn poll_store_event(&mut self) -> Option<StoreEvent> {
-        let StoreOutput::Answered { id, result } = self.poll_store_output()?;
-        Some(StoreEvent::Completed { id, result: result.map_err(StoreError::Indeterminate) })
+    /// Whether this node takes part in elections and copies.
+    pub(super) fn has_rosters(&self) -> bool {
+        self.speaks == WireVersion::Current && !self.is_intermittent()
     }
 
-    /// Reports the result of a [`StoreEvent::FetchObject`]. Drain the outputs afterwards.
-    pub fn object_fetched(&mut self, now: Now, id: u64, outcome: FetchOutcome) {}
-
-    /// Where to send an upload now.
-    pub fn upload_quorum(&self, workload: &WorkloadName) -> Option<UploadQuorum> {
-        Some(UploadQuorum { voters: self.store_voters(workload)?.lenders().to_vec(), learners: Vec::new() })
+    /// Takes the next step in every group that has changed.
+    pub(super) fn review_voters(&mut self) {
+        let touched = self.voters.take_touched();
+        if touched.is_empty() || !self.has_rosters() {
+            return;
+        }
+        for name in &touched {
+            self.review_group(name);
+        }
+        self.publish_drafts();
+        self.link_remote_voters();
     }
 
-    /// Like [`Input::Store`], for the `Finish` of an upload that is durable on `holders`. It fails as not applied
-    /// if these are no majority of the voters that would commit it: get a new [`Node::upload_quorum`], send the
-    /// bytes to the voters that lack them, and retry.
-    pub fn finish_upload(&mut self, now: Now, id: CommandId, request: StoreRequest, holders: Vec<NodeId>) {
-        self.handle(now, Input::Store { id, request: Box::new(request) });
+    fn review_group(&mut self, name: &WorkloadName) {
+        let members = Members::new(sources!(self), name);
+        let Some(group) = members.group() else {
+            self.registers.plan_copy(&self.ctx, name, None);
+            return self.voters.forget(name);
+        };
+        let local = |registers: &crate::registers::Registers| Local {
+            info: &self.info,
+            life: self.identity.own,
+            copy: registers.copy_progress(name),
+            usage: group.since.map(|since| registers.usage(name, since)).unwrap_or_default(),
+            lost_objects: registers.lost_objects(name),
+        };
+        let was_replaced = self.voters.is_replaced(name);
+        // A new plan resets the progress, so it comes first. The review may make this node a learner.
+        self.registers.plan_copy(&self.ctx, name, self.voters.copy_plan(self.ctx.now.mono, &group));
+        self.voters.review(&mut self.ctx, &group, local(&self.registers));
+        self.registers.plan_copy(&self.ctx, name, self.voters.copy_plan(self.ctx.now.mono, &group));
+        let is_unneeded = group.is_dropped || (self.voters.is_replaced(name) && !was_replaced);
+        if is_unneeded && self.registers.has_data(name) {
+            self.registers.clean_soon(&self.ctx);
+        }
     }
 
-    /// Whether this node accepts and retains a workload's objects: as a voter, as a future voter, or as a
-    /// previous voter whose successors are still copying.
-    pub fn holds_objects(&self, workload: &WorkloadName) -> bool {
-        self.store_voters(workload).is_some_and(|voters| voters.lenders().contains(&self.ctx.me))
+    /// Keeps links to the voters in other zones on which this node depends, and probes them.
+    pub(super) fn link_remote_voters(&mut self) {
+        if !self.zones.is_many() && self.links.linked_remote().next().is_none() && !self.links.has_pinned() {
+            return;
+        }
+        let mut wanted = BTreeSet::new();
+        for (name, voters) in self.leases.groups().filter(|(name, _)| self.leases.exclusive(name).is_none()) {
+            let is_user = self.remote_voters.is_used(name) || self.agent.held(name) > 0;
+            let used = voters.lenders().iter().copied().filter(|_| is_user);
+            for node in used.chain(self.voters.peers(name)) {
+                let is_local = node == self.ctx.me || self.nodes.contains_key(&node);
+                if is_local || !self.may_dial(node) || wanted.contains(&node) {
+                    continue;
+                }
+                let roster = roster_of(self.records.store(), name, node);
+                let summary = self.zones.summary_of(node);
+                let published = roster.iter().map(|roster| (&roster.zone, &roster.addresses));
+                let mut places =
+                    summary.map(|s| (&s.zone, &s.addresses)).into_iter().chain(published).peekable();
+                if let Some((zone, _)) = places.peek().copied().filter(|(zone, _)| **zone != self.info.zone) {
+                    let addresses =
+                        places.flat_map(|(_, all)| all).filter_map(|address| address.parse().ok());
+                    self.links.pin(&self.ctx, node, zone, addresses.collect());
+                    wanted.insert(node);
+                }
+            }
+        }
+        self.links.keep_pinned(&wanted);
+        for node in self.remote_voters.probe(self.ctx.now.mono, &wanted) {
+            if self.links.is_linked(node) {
+                send(&mut self.ctx, node, &Extension::Ping);
+            }
+        }
+        self.with_links(crate::links::Links::dial);
     }
 
-    /// Sets how long a voter may be dead before this node proposes its replacement.
-    pub fn set_replace_after(&mut self, delay: Duration) {}
-
-    /// The current voters of a workload's stores or exclusive work. A deploy records them in the specification.
-    pub fn current_voters(&self, workload: &WorkloadName) -> Option<&Exclusive> {
-        self.leases.voters(workload)
+    /// Returns whether it concerned anything but shared stores.
+    pub(crate) fn on_extension(&mut self, from: NodeId, message: Extension) -> bool {
+        if !self.has_rosters() {
+            return false;
+        }
+        self.remote_voters.on_seen(self.ctx.now.mono, from);
+        match message {
+            Extension::Copy(workload, session, message) => self.with_registers(|registers, ctx, view| {
+                registers.handle_copy(ctx, view, (from, workload, session), message);
+            }),
+            Extension::Record(bytes) => {
+                self.take_all(vec![bytes.into()], self.way_of(from));
+                return true;
+            }
+            Extension::Ping => send(&mut self.ctx, from, &Extension::Pong),
+            Extension::Pong => {}
+        }
+        false
     }
 
-    /// The first voters for new stores. `across_zones` is the manifest's request.
-    pub fn first_voters(&self, workload: &WorkloadName, across_zones: bool) -> Vec<NodeId> {
-        self.choose_store_voters(workload)
+    /// Sends a new roster or seal of this node to the other voters: writes may be paused until they have it.
+    pub(super) fn push_to_voters(&mut self, record: &Record) {
+        let RecordId { kind, key, .. } = record.id();
+        if ![RecordKind::ROSTER, RecordKind::VOTE].contains(kind) || !self.has_rosters() {
+            return;
+        }
+        let Ok(name) = key.parse::<WorkloadName>() else { return };
+        let is_changing = self.leases.voters(&name).is_some_and(|voters| voters.next.is_some());
+        let mut peers: BTreeSet<NodeId> = self.voters.peers(&name).collect();
+        if *kind == RecordKind::VOTE {
+            peers.retain(|peer| is_changing && self.nodes.contains_key(peer));
+        } else if let Ok(roster) = record.read(Roster::decode) {
+            peers.extend(roster.invitation.iter().flat_map(|invitation| &invitation.voters));
+        }
+        for peer in peers.into_iter().filter(|peer| self.links.is_linked(*peer)) {
+            send(&mut self.ctx, peer, &Extension::Record(record.bytes().to_vec().into()));
+        }
     }
 
-    /// The state of every workload that has voters, except those whose data was deleted.
-    pub fn voter_groups(&self) -> Vec<GroupReport> {
-        Vec::new()
+    /// Sends this node's roster to a node that addressed a previous voter set.
+    pub(super) fn update_user(&mut self, user: NodeId, name: &WorkloadName) {
+        let id = RecordId { kind: RecordKind::ROSTER, key: name.to_string(), author: self.ctx.me.into() };
+        if let Some(record) = self.records.store().get(&id)
+            && self.remote_voters.may_update(self.ctx.now.mono, user, name)
+        {
+            send(&mut self.ctx, user, &Extension::Record(record.bytes().to_vec().into()));
+        }
     }
 
-    /// The state of one.
-    pub fn voter_group(&self, workload: &WorkloadName) -> Option<GroupReport> {
-        None
+    /// Other zones have no node records, so rosters reveal a lost or restored disk there. A peer's roster from
+    /// a forgetful process is answered with the known one, and one of this node is compared with its disk.
+    pub(super) fn remind_by_roster(&mut self, record: &Record) {
+        let life_of = |record: &Record| record.read(Roster::decode).ok()?.life;
+        let (author, Some((life, generation))) = (NodeId::from(record.id().author), life_of(record)) else {
+            return;
+        };
+        if author == self.ctx.me {
+            if Some(life) != self.identity.own && self.identity.learn(Some(life), generation) {
+                self.lose_memory();
+            }
+        } else if let Some(known) = self.records.store().get(record.id())
+            && life_of(known).is_some_and(|(other, before)| other != life && before >= generation)
+            && !self.nodes.contains_key(&author)
+        {
+            send(&mut self.ctx, author, &Extension::Record(known.bytes().to_vec().into()));
+        }
     }
 
-    /// The reasons not to stop a node now, among stores and exclusive work.
-    pub fn risks_of_stopping(&self, node: NodeId) -> Vec<Risk> {
-        Vec::new()
+    /// The first link to another zone is up. A node that no member of its own zone can remind of a lost disk
+    /// gives its remote peers the time to do so before it votes.
+    pub(super) fn await_remote_reminder(&mut self) {
+        let me = self.ctx.me;
+        let is_remote = |node: &NodeId| *node != me && !self.nodes.contains_key(node);
+        let mut own = self.leases.groups().map(|(_, voters)| voters).filter(|voters| voters.names(&me));
+        let may_be_voter =
+            self.catalogue.workloads().is_empty() || own.any(|voters| voters.all().iter().any(is_remote));
+        drop(own);
+        if self.remote_voters.note_link() && may_be_voter && self.links.linked().next().is_none() {
+            self.leases.await_reminder(self.ctx.now.mono);
+        }
     }
+
+    /// A roster of this node that it did not publish since it started.
+    pub(super) fn adopt_roster(&mut self, record: &Record) {
+        if let (Ok(name), Ok(roster)) = (record.id().key.parse(), Roster::decode(record.body())) {
+            self.voters.adopt(&name, roster);
+        }
+    }
+
+    /// Restores this node's own rosters from its disk.
+    pub(super) fn restore_rosters(&mut self) {
+        let own =
+            self.records.store().of_kind(RecordKind::ROSTER).filter(|r| r.id().author == self.ctx.me.into());
+        for record in own.cloned().collect::<Vec<_>>() {
+            self.adopt_roster(&record);
+        }
+    }
+}
+
+pub(super) fn output(to: NodeId, message: &Extension) -> Output {
+    short_output(to, wire::encode(message))
+}
+
+/// A datagram if the letter fits one: a stream of its own costs ten times as much.
+pub(super) fn short_output(to: NodeId, letter: Vec<u8>) -> Output {
+    let datagram = (letter.len() < limit::DATAGRAM_BYTES_MAX).then(|| Message::Registers(&letter).encode());
+    match datagram.filter(|datagram| datagram.len() <= limit::DATAGRAM_BYTES_MAX) {
+        Some(bytes) => Output::Datagram { to, bytes },
+        None => Output::Letter { to, bytes: letter },
+    }
+}
+
+fn send(ctx: &mut Context, to: NodeId, message: &Extension) {
+    ctx.emit(output(to, message));
+}
+
+fn roster_of(store: &Store, name: &WorkloadName, node: NodeId) -> Option<Arc<Roster>> {
+    let id = RecordId { kind: RecordKind::ROSTER, key: name.to_string(), author: node.into() };
+    store.get(&id)?.read(Roster::decode).ok()
+}
+
+/// The rosters and votes on a workload. Vote records stay in their zone and expire with their author, so for
+/// `stores` a roster stands in for a missing one. It cannot for exclusive work, whose grants it lacks.
+pub(super) fn seen(store: &Store, name: &WorkloadName, stores: bool) -> Seen {
+    let read = |record: &Record| Some((record.id().author.into(), record.read(Roster::decode).ok()?));
+    let rosters = store.rivals(RecordKind::ROSTER, name.as_str()).filter_map(read).collect();
+    let read = |record: &Record| Some((record.id().author.into(), Votes::decode(record.body()).ok()?));
+    let votes = store.rivals(RecordKind::VOTE, name.as_str()).filter_map(read).collect();
+    let mut seen = Seen { rosters, votes };
+    for (node, roster) in seen.rosters.iter().filter(|_| stores) {
+        let seals = roster.seal.clone().map(|seal| vec![seal]);
+        if seen.votes.iter().all(|(voter, _)| voter != node) {
+            seen.votes.push((*node, Votes { votes: Vec::new(), change: Some(roster.term), seals }));
+        }
+    }
+    seen
+}
+
+/// The newest order of any operator.
+fn order_of(store: &Store, name: &WorkloadName) -> Option<VoterOrder> {
+    let read = |record: &Record| Some((VoterOrder::decode(record.body()).ok()?, record.hlc()));
+    let orders = store.rivals(RecordKind::VOTER_ORDER, name.as_str()).filter_map(read);
+    orders.max_by_key(|(_, hlc)| *hlc).map(|(order, _)| order)
 }

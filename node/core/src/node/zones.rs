@@ -1,10 +1,12 @@
 //! Zones, what they see of the rest of the node, and what follows where they changed.
 
 use crate::allotment::Allotment;
+use crate::common::Quorum;
 use crate::context::Context;
 use crate::links::Links;
 use crate::node::Node;
 use crate::summary::{Office, Summary};
+use crate::voters::view::Group;
 use crate::zone::ZoneReport;
 use crate::zones::view::{Others, View};
 use crate::zones::{Assignment, Changes, Claimed, Stage, Zones};
@@ -136,7 +138,7 @@ impl Node {
         let waits = self.zones.unplaced(name).is_some_and(|slot| self.waits_for_contact(name, slot));
         let known = (self.claimed_here(name), waits);
         let mut review = self.with_zones(|zones, ctx, view| zones.review_slots(ctx, view, name, known));
-        if let Some(slot) = review.wanted().filter(|_| !self.has_remote_voters(name)) {
+        if let Some(slot) = review.wanted().filter(|_| self.reaches_voters(name)) {
             let room = self.room_for(name, slot);
             if room == 0 {
                 self.zones.on_no_room(&self.ctx, name);
@@ -151,16 +153,28 @@ impl Node {
         // Other zones ask the one for a component in which the workload was handed in.
         let is_of_this_zone =
             origin.is_some_and(|origin| origin == self.ctx.me || self.nodes.contains_key(&origin));
-        if is_of_this_zone || !review.all_run(desired) {
+        // Data that survives a zone is of no use without the component.
+        let has_voter = self.store_voters(name).is_some() && !self.has_remote_voters(name);
+        if is_of_this_zone || has_voter || !review.all_run(desired) {
             self.prefetch(name);
         }
         self.with_zones(|zones, ctx, view| zones.publish_allotment(ctx, view, name, review));
     }
 
-    /// Whether a workload has voters, and these are of another zone: they vote within it.
+    /// Whether a workload has voters and none of them is in this zone.
     pub(super) fn has_remote_voters(&self, name: &WorkloadName) -> bool {
         let voters = self.leases.voters(name);
         voters.is_some_and(|e| !e.all().iter().any(|voter| self.nodes.contains_key(voter)))
+    }
+
+    /// Whether replicas in this zone can use a workload's voters. Those of exclusive work, and released ones,
+    /// serve only their own zone.
+    pub(super) fn reaches_voters(&self, name: &WorkloadName) -> bool {
+        let serve_all_zones = |group: &Group<'_>| {
+            let has_roster = |node: &NodeId| group.rosters.contains_key(node);
+            group.since.is_some() && Quorum(group.voters.lenders()).is_most(has_roster)
+        };
+        !self.has_remote_voters(name) || self.with_group(name, serve_all_zones) == Some(true)
     }
 
     /// The slots of a workload that nodes of this zone claim and keep.

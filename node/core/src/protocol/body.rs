@@ -6,6 +6,7 @@ use crate::claim::Claim;
 use crate::messaging::Topics;
 use crate::node_info::{Life, NodeInfo};
 use crate::protocol::register::StoreVoters;
+use crate::protocol::roster::has_support;
 use crate::workload::{SpecError, WorkloadOptions, WorkloadSpec};
 use orbweave_model::Hash;
 use orbweave_model::uses::Uses;
@@ -20,6 +21,8 @@ use std::sync::{Arc, OnceLock};
 pub(crate) struct NodeBody {
     pub info: Arc<NodeInfo>,
     pub life: Option<Life>,
+    /// Whether its author takes part in elections of voters.
+    pub has_rosters: bool,
     /// Its addresses that are well-formed.
     pub addresses: Arc<[SocketAddr]>,
     certificate: OnceLock<Arc<Certificate>>,
@@ -33,6 +36,7 @@ impl NodeBody {
             Ok(Self {
                 info: Arc::new(info),
                 life: Life::decode(body)?,
+                has_rosters: has_support(body),
                 addresses,
                 certificate: OnceLock::new(),
             })

@@ -9,6 +9,7 @@ pub mod cordon;
 pub mod entry;
 pub mod event;
 pub mod exclusive;
+pub(crate) mod extension;
 pub mod io;
 pub mod letter;
 pub mod link_plan;

@@ -19,12 +19,18 @@ const AT_ONCE_MAX: usize = 256;
 const NEXT_PART: Duration = Duration::from_millis(500);
 
 impl Registers {
+    /// Some stores are no longer needed here.
+    pub fn clean_soon(&mut self, ctx: &Context) {
+        self.next_cleaning = ctx.now.mono;
+    }
+
     pub(super) fn clean(&mut self, ctx: &mut Context, view: &View<'_>) {
         if ctx.now.mono < self.next_cleaning {
             return;
         }
         self.next_cleaning = ctx.now.mono + EVERY;
         self.drop_stores(ctx, view);
+        self.sessions.expire(ctx.now.mono);
         let (wall, time, may_forget) = (ctx.wall(), ballot_at(ctx.wall()), ctx.now.mono >= self.forget_after);
         let mut deleted: Vec<Register> = Vec::new();
         for (workload, replica) in &mut self.replicas {

@@ -2,6 +2,7 @@
 
 use super::draft::{Act, Piece, Result, Work};
 use super::forwarding::Forwards;
+use crate::durability::StoreError::{self, Indeterminate, NotApplied, Refused};
 use crate::io::CommandId;
 use crate::register::{ANSWER_BYTES_MAX, KEYS_AT_ONCE_MAX, StoreOperation, StoreOutcome};
 use orbweave_model::{Mono, NodeId};
@@ -13,8 +14,12 @@ const TOO_MANY: &str = "too many operations wait for the mesh's stores on this n
 /// Why an operation was not done.
 const UNAVAILABLE: &str =
     "unavailable: most of the nodes that keep this store do not answer. Nothing was written";
-pub(super) const UNKNOWN: &str =
+const UNKNOWN: &str =
     "most of the nodes that keep this store did not answer in time: it may have been written";
+
+pub(super) fn indeterminate() -> StoreError {
+    Indeterminate(UNKNOWN.to_owned())
+}
 
 /// One task on one register.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -43,6 +48,8 @@ struct Command {
     deadline: Mono,
     /// Whether a write of it is on its way to the voters.
     may_be_written: bool,
+    /// For the end of an upload: the nodes that have its bytes.
+    holders: Option<Vec<NodeId>>,
 }
 
 #[derive(Debug, Default)]
@@ -78,17 +85,17 @@ impl Commands {
     pub fn begin(
         &mut self,
         command: CommandId,
-        operation: StoreOperation,
+        (operation, holders): (StoreOperation, Option<Vec<NodeId>>),
         deadline: Mono,
     ) -> Vec<(String, Task)> {
         if self.waiting.len() >= COMMANDS_MAX {
-            self.answers.push((command, Err(TOO_MANY.to_owned())));
+            self.answers.push((command, Err(NotApplied(TOO_MANY.to_owned()))));
             return Vec::new();
         }
         let (is_get, tasks) = (matches!(operation, StoreOperation::Get(_)), tasks(operation));
         if tasks.len() > KEYS_AT_ONCE_MAX {
             let why = format!("at most {KEYS_AT_ONCE_MAX} keys may be named at once");
-            self.answers.push((command, Err(why)));
+            self.answers.push((command, Err(Refused(why))));
             return Vec::new();
         }
         if tasks.is_empty() {
@@ -97,7 +104,7 @@ impl Commands {
             return Vec::new();
         }
         let (left, pieces) = (tasks.len(), vec![None; tasks.len()]);
-        self.insert(command, Command { pieces, left, bytes: 0, deadline, may_be_written: false });
+        self.insert(command, Command { pieces, left, bytes: 0, deadline, may_be_written: false, holders });
         let task =
             |(index, (key, act))| (key, Task { asker: Asker::Command(command, index), work: Work::Own(act) });
         tasks.into_iter().enumerate().map(task).collect()
@@ -105,7 +112,8 @@ impl Commands {
 
     /// Waits for a list of keys.
     pub fn begin_list(&mut self, command: CommandId, deadline: Mono) {
-        let list = Command { pieces: Vec::new(), left: 1, bytes: 0, deadline, may_be_written: false };
+        let list =
+            Command { pieces: Vec::new(), left: 1, bytes: 0, deadline, may_be_written: false, holders: None };
         self.insert(command, list);
     }
 
@@ -125,6 +133,12 @@ impl Commands {
     /// The same of an operation of this node.
     pub fn is_open(&self, command: CommandId) -> bool {
         self.waiting.contains_key(&command)
+    }
+
+    /// The nodes that have the bytes of the upload that a task ends.
+    pub fn holders(&self, task: &Task) -> Option<&[NodeId]> {
+        let Asker::Command(command, _) = task.asker else { return None };
+        self.waiting.get(&command)?.holders.as_deref()
     }
 
     /// A write of it goes to the voters.
@@ -148,7 +162,7 @@ impl Commands {
     pub fn finish(&mut self, task: &Task, mut results: Vec<Result<Piece>>) {
         match task.asker {
             Asker::Command(command, index) => {
-                let result = results.pop().unwrap_or_else(|| Err(UNKNOWN.to_owned()));
+                let result = results.pop().unwrap_or_else(|| Err(indeterminate()));
                 self.finish_part(command, index, result);
             }
             Asker::Peer(node, round) if self.forwards.end((node, round)) => {
@@ -166,8 +180,8 @@ impl Commands {
                 command.bytes += if let Piece::Value(Some(value)) = &piece { value.len() } else { 0 };
                 if command.bytes > ANSWER_BYTES_MAX {
                     let most = ANSWER_BYTES_MAX >> 20;
-                    return self
-                        .answer(id, Err(format!("the values have more than {most} MiB: ask for fewer")));
+                    let why = format!("the values have more than {most} MiB: ask for fewer");
+                    return self.answer(id, Err(Refused(why)));
                 }
                 command.left -= usize::from(command.pieces[index].is_none());
                 command.pieces[index] = Some(piece);
@@ -176,7 +190,11 @@ impl Commands {
                     self.answer(id, Ok(outcome));
                 }
             }
-            Err(why) => self.answer(id, Err(why)),
+            // The other keys of a batch may be written all the same.
+            Err(error @ NotApplied(_)) if command.may_be_written && command.pieces.len() > 1 => {
+                self.answer(id, Err(Indeterminate(error.to_string())));
+            }
+            Err(error) => self.answer(id, Err(error)),
         }
     }
 
@@ -187,8 +205,8 @@ impl Commands {
             && deadline <= now
         {
             let may_be_written = self.waiting.get(&id).is_some_and(|command| command.may_be_written);
-            let why = if may_be_written { UNKNOWN } else { UNAVAILABLE };
-            self.answer(id, Err(why.to_owned()));
+            let error = if may_be_written { indeterminate() } else { NotApplied(UNAVAILABLE.to_owned()) };
+            self.answer(id, Err(error));
         }
     }
 

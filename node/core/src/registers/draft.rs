@@ -4,6 +4,7 @@ mod object;
 
 use super::replica::ENTRY_BYTES;
 use super::view::Terms;
+use crate::durability::StoreError::{self, Refused};
 use crate::register::{Ballot, Content, ForwardedTask, KEY_BYTES_MAX, VALUE_BYTES_MAX, WRITERS_MAX};
 use minicbor::bytes::ByteVec;
 use orbweave_model::Wall;
@@ -19,7 +20,7 @@ pub(super) enum Work {
     Forwarded(ForwardedTask),
 }
 
-pub(super) type Result<T> = std::result::Result<T, String>;
+pub(super) type Result<T> = std::result::Result<T, StoreError>;
 
 /// A register while tasks are done on it.
 pub(super) struct Draft<'a> {
@@ -55,13 +56,13 @@ impl<'a> Draft<'a> {
     /// Whether a value may take the place of the one that is there.
     fn check(&self, value: &[u8]) -> Result<()> {
         if self.key.len() > KEY_BYTES_MAX {
-            return Err(format!("a key has at most {KEY_BYTES_MAX} bytes"));
+            return Err(Refused(format!("a key has at most {KEY_BYTES_MAX} bytes")));
         }
         if value.len() > VALUE_BYTES_MAX {
-            return Err(format!(
+            return Err(Refused(format!(
                 "a value has at most {} KiB in a store of the mesh: keep larger ones in a blob store",
                 VALUE_BYTES_MAX / 1024
-            ));
+            )));
         }
         // A key takes something too.
         let before =
@@ -69,7 +70,7 @@ impl<'a> Draft<'a> {
         let grown = (value.len() + self.key.len() + ENTRY_BYTES).saturating_sub(before) as u64;
         if grown > 0 && self.bytes.saturating_add(grown) > self.terms.bytes_max {
             let most = self.terms.bytes_max;
-            return Err(format!("the store is full: its manifest grants it {most} bytes"));
+            return Err(Refused(format!("the store is full: its manifest grants it {most} bytes")));
         }
         Ok(())
     }
@@ -118,8 +119,8 @@ impl<'a> Draft<'a> {
             }
             Act::Add(delta) => {
                 let sum = number(self.content.value.as_deref()).and_then(|number| number.checked_add(*delta));
-                let sum =
-                    sum.ok_or_else(|| format!("{} is no number that this can be added to", self.key))?;
+                let sum = sum
+                    .ok_or_else(|| Refused(format!("{} is no number that this can be added to", self.key)))?;
                 let digits = sum.to_string().into_bytes();
                 self.check(&digits)?;
                 self.write(Some(digits.into()));

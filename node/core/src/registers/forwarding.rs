@@ -5,14 +5,15 @@
 //! ballot by which it may be done, and the mark that it leaves in the register. Its owner then takes a higher ballot, and
 //! looks for the mark first.
 
-use super::commands::{Asker, Task, UNKNOWN};
-use super::draft::{Act, Piece, Result, Work};
+use super::commands::{Asker, Task, indeterminate};
+use super::draft::{Act, Piece, Work};
 use super::proposing::TASKS_MAX;
 use super::replica::ballot_at;
 use super::round::Stage;
 use super::view::{View, Voters};
 use super::{Register, Registers, is_current, place};
 use crate::context::Context;
+use crate::durability::StoreError::Indeterminate;
 use crate::object::ObjectChange;
 use crate::register::{Ballot, ForwardedTask, Place, RegisterBody};
 use orbweave_model::{Mono, NodeId, WorkloadName};
@@ -115,6 +116,8 @@ impl Registers {
         // What this node tried itself may still have its effect.
         let Some(round) = round.filter(|round| !round.cleans() && !round.has_tried()) else { return false };
         let acts = round.tasks.iter().map(|task| match &task.work {
+            // Only this node knows which voters have the bytes of its upload.
+            Work::Own(_) if self.commands.holders(task).is_some() => None,
             // Who was told that nothing was written gets nothing written.
             Work::Own(act) => self.commands.wants(task).then(|| act.clone()),
             // It was given to this node.
@@ -130,7 +133,7 @@ impl Registers {
             // What else than writing came of it is lost with the answer.
             let result = |act: &Act| match act {
                 Act::Set(_) | Act::Change(ObjectChange::Abandon(_) | ObjectChange::Delete) => Ok(Piece::Done),
-                _ => Err(UNKNOWN.to_owned()),
+                _ => Err(indeterminate()),
             };
             round.attempt(mark, 0, forwarded.acts.iter().map(|act| vec![result(act)]).collect());
         }
@@ -159,7 +162,7 @@ impl Registers {
         ctx: &mut Context,
         view: &View<'_>,
         register: &Register,
-        results: Vec<Result<Piece>>,
+        results: Vec<std::result::Result<Piece, String>>,
     ) {
         if results.is_empty() {
             return self.prepare(ctx, register);
@@ -167,9 +170,10 @@ impl Registers {
         let Some(round) = self.proposals.round_of(register) else { return };
         let tasks = std::mem::take(&mut round.tasks);
         self.end_round(register);
-        let mut results = results.into_iter();
+        // The wire has only the text of an error, so assume the worst.
+        let mut results = results.into_iter().map(|result| result.map_err(Indeterminate));
         for task in &tasks {
-            let result = results.next().unwrap_or_else(|| Err(UNKNOWN.to_owned()));
+            let result = results.next().unwrap_or_else(|| Err(indeterminate()));
             self.commands.finish(task, vec![result]);
         }
         self.begin_round(ctx, view, register, None);

@@ -1,9 +1,11 @@
 //! The keys of a store: what most voters list together. A key that comes or goes meanwhile may be missed.
 
+use super::proposing::NO_VOTERS;
 use super::view::{View, Voters};
 use super::{RETRY_AFTER, Registers};
 use crate::common::Quorum;
 use crate::context::Context;
+use crate::durability::StoreError::Refused;
 use crate::io::CommandId;
 use crate::register::{Ballot, Place, RegisterBody, StoreOutcome};
 use orbweave_model::{Mono, NodeId, WorkloadName};
@@ -36,7 +38,7 @@ impl Registers {
         (workload, store, after): (WorkloadName, String, String),
     ) {
         let Some(voters) = view.others.voters(&workload) else {
-            return self.commands.answer(command, Err("nobody keeps this store".to_owned()));
+            return self.commands.answer(command, Err(Refused(NO_VOTERS.to_owned())));
         };
         let place = Place { workload, change: voters.change, store, key: after };
         let (number, again) = (ctx.rng.next_u64(), ctx.now.mono);

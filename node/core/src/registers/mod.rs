@@ -6,18 +6,17 @@
 //!
 //! | input | gives |
 //! |---|---|
-//! | [`Input::Store`](crate::Input::Store) | [`StoreOutput::Answered`] within the time that it names |
+//! | [`Input::Store`](crate::Input::Store) | [`StoreEvent::Completed`] within the time that it names |
 //! | messages of other nodes, [`Registers::on_persisted`], the timer | letters, by [`Registers::poll_letter`] |
 //!
 //! An operation becomes [tasks](commands), one a key. The tasks that wait for one register are done together
 //! in one [round](round). Rounds [begin together](batching) while others are under way, and writes of a busy store
 //! [go through one voter](forwarding). Messages to one node go together in one letter.
 //!
-//! Which nodes vote, and when voters follow others, is decided by [leases](crate::leases). A voter that
-//! follows others, or lost its memory, [copies](copying) what most of them hold before it takes part.
+//! `voters` decides which nodes vote, and `leases` hands over from one set to the next. A new voter, or one
+//! that lost its memory, [copies](copying) the data before it takes part.
 
 mod batching;
-pub(crate) mod choosing;
 mod cleaning;
 mod commands;
 mod copying;
@@ -32,24 +31,28 @@ mod round;
 pub(crate) mod view;
 mod voting;
 
+pub(crate) use copying::{Copied, CopyPlan, Goal};
 pub use voting::STORE_ENTRIES;
 
 use crate::context::Context;
+use crate::durability::StoreEvent;
 use crate::exclusive::Change;
 use crate::io::{BatchId, CommandId};
+use crate::protocol::extension::Extension;
+use crate::protocol::roster::Usage;
 use crate::register::{Place, RegisterBody, RegisterMessage, StoreOperation, StoreOutcome, StoreRequest};
 use batching::Batching;
 use commands::Commands;
-use copying::Copying;
+use copying::{Copying, Sessions};
 use draft::{Act, Work};
 use forwarding::Coordinators;
 use listing::Listing;
-use orbweave_model::{Mono, NodeId, Wall, WorkloadName};
+use orbweave_model::{Mono, NodeId, UploadId, Wall, WorkloadName};
 use post::Post;
 use proposals::Proposals;
 use rand::Rng;
 use replica::Replica;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 use view::{Since, View};
 
@@ -87,15 +90,19 @@ pub(crate) struct Registers {
     /// What this node keeps.
     replicas: BTreeMap<WorkloadName, Replica>,
     copies: BTreeMap<WorkloadName, Copying>,
-    /// Stores that are copied, until leases take note of it.
-    copied: Vec<(WorkloadName, Change)>,
+    copied: Vec<(WorkloadName, Copied)>,
+    sessions: Sessions,
+    /// The objects that no voter had during the last copy.
+    lost: BTreeMap<WorkloadName, Vec<(replica::Key, UploadId)>>,
+    /// Nodes that addressed a previous voter set.
+    outdated: BTreeSet<(NodeId, WorkloadName)>,
     next_cleaning: Mono,
     /// Where the next look at each workload's registers begins.
     cleaned: BTreeMap<WorkloadName, replica::Key>,
     /// Registers without a value stay until then.
     forget_after: Mono,
     post: Post,
-    outputs: VecDeque<StoreOutput>,
+    outputs: VecDeque<StoreEvent>,
 }
 
 impl Registers {
@@ -113,6 +120,9 @@ impl Registers {
             replicas: BTreeMap::new(),
             copies: BTreeMap::new(),
             copied: Vec::new(),
+            sessions: Sessions::default(),
+            lost: BTreeMap::new(),
+            outdated: BTreeSet::new(),
             next_cleaning: Mono(0),
             cleaned: BTreeMap::new(),
             forget_after: Mono(0),
@@ -121,8 +131,14 @@ impl Registers {
         }
     }
 
-    /// An instance asks something of a store.
-    pub fn operate(&mut self, ctx: &mut Context, view: &View<'_>, id: CommandId, request: StoreRequest) {
+    /// Starts an operation. The end of an upload comes with the nodes that have its bytes.
+    pub fn operate(
+        &mut self,
+        ctx: &mut Context,
+        view: &View<'_>,
+        id: CommandId,
+        (request, holders): (StoreRequest, Option<Vec<NodeId>>),
+    ) {
         let StoreRequest { workload, store, operation, within } = request;
         let store = store_id(&store, view.others.since(&workload));
         let deadline = ctx.now.mono + within;
@@ -130,7 +146,7 @@ impl Registers {
             self.commands.begin_list(id, deadline);
             self.list(ctx, view, id, (workload, store, after.unwrap_or_default()));
         } else {
-            for (key, task) in self.commands.begin(id, operation, deadline) {
+            for (key, task) in self.commands.begin(id, (operation, holders), deadline) {
                 let register = (workload.clone(), (store.clone(), key));
                 self.batching.add(ctx.now.mono, task.work == Work::Own(Act::Get), register.clone());
                 self.proposals.add(register, task);
@@ -172,7 +188,7 @@ impl Registers {
             }
             RegisterBody::Listed(keys, is_more) => self.on_listed(from, round, keys, is_more),
             RegisterBody::Copied(page, highest, is_more) => {
-                self.on_copied(ctx, from, round, page, highest, is_more);
+                self.on_copied(ctx, (from, round), (page, highest, is_more));
             }
         }
     }
@@ -192,10 +208,11 @@ impl Registers {
             }
         }
         for ((node, round), results) in self.commands.take_done() {
-            self.post.send(Some(node), round, RegisterBody::Answered(results));
+            let results = results.into_iter().map(|result| result.map_err(|error| error.to_string()));
+            self.post.send(Some(node), round, RegisterBody::Answered(results.collect()));
         }
         let answers = self.commands.take_answers().into_iter();
-        self.outputs.extend(answers.map(|(id, result)| StoreOutput::Answered { id, result }));
+        self.outputs.extend(answers.map(|(id, result)| StoreEvent::Completed { id, result }));
     }
 
     /// Asks again, gives up, and removes what is deleted, as far as that is due.
@@ -220,6 +237,7 @@ impl Registers {
 
     /// A batch is durable, and so is what waited for it.
     pub fn on_persisted(&mut self, ctx: &mut Context, view: &View<'_>, batch: BatchId) {
+        self.on_copies_persisted(ctx, batch);
         if self.post.on_persisted(batch) {
             self.settle(ctx, view);
         }
@@ -230,14 +248,44 @@ impl Registers {
         self.post.poll_letter()
     }
 
+    /// The next message about a copy.
+    pub fn poll_copy(&mut self) -> Option<(NodeId, Extension)> {
+        self.post.poll_copy()
+    }
+
     /// The next thing for the driver to do.
-    pub fn poll_output(&mut self) -> Option<StoreOutput> {
+    pub fn poll_event(&mut self) -> Option<StoreEvent> {
         self.outputs.pop_front()
     }
 
-    /// Stores that this node has copied since this was asked last, and for which change of voters.
-    pub fn take_copied(&mut self) -> Vec<(WorkloadName, Change)> {
+    /// The copies that have finished or caught up since the last call.
+    pub fn take_copied(&mut self) -> Vec<(WorkloadName, Copied)> {
         std::mem::take(&mut self.copied)
+    }
+
+    /// The nodes that have addressed a previous voter set since the last call.
+    pub fn take_outdated(&mut self) -> BTreeSet<(NodeId, WorkloadName)> {
+        std::mem::take(&mut self.outdated)
+    }
+
+    /// The size of each of a workload's current stores here.
+    pub fn usage(&self, workload: &WorkloadName, since: Wall) -> Vec<Usage> {
+        let suffix = store_id("", Since::Time(since));
+        let stores = self.replicas.get(workload).into_iter().flat_map(Replica::usage);
+        let usage = |(store, keys, bytes): (&str, u64, u64)| {
+            Some(Usage { store: store.strip_suffix(&suffix)?.to_owned(), keys, bytes })
+        };
+        stores.filter_map(usage).collect()
+    }
+
+    /// The memory that all replicas take.
+    pub fn memory(&self) -> u64 {
+        self.replicas.values().map(Replica::memory).sum()
+    }
+
+    /// Whether this node has any data of a workload.
+    pub fn has_data(&self, workload: &WorkloadName) -> bool {
+        self.replicas.get(workload).is_some_and(|replica| replica.usage().next().is_some())
     }
 
     /// How many keys, and bytes, this node keeps for a workload.

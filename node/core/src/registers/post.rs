@@ -3,8 +3,9 @@
 
 use super::replica::Answer;
 use crate::io::BatchId;
+use crate::protocol::extension::{CopyMessage, Extension};
 use crate::register::{Content, RegisterAct, RegisterBody, RegisterMessage, RegisterPiece};
-use orbweave_model::NodeId;
+use orbweave_model::{NodeId, WorkloadName};
 use std::collections::{BTreeMap, VecDeque};
 
 /// What goes together: it fits a datagram, if the first message does.
@@ -20,6 +21,8 @@ pub(super) struct Post {
     /// Answers, by the batch that makes them true.
     waiting: BTreeMap<BatchId, Vec<(Option<NodeId>, RegisterMessage)>>,
     durable: BatchId,
+    /// Messages about copies, each with the batch that it waits for.
+    copies: VecDeque<(BatchId, NodeId, Extension)>,
 }
 
 /// About how long a message is.
@@ -71,6 +74,24 @@ impl Post {
             return self.send(to, round, body);
         }
         self.waiting.entry(batch).or_default().push((to, RegisterMessage { round, body }));
+    }
+
+    /// Sends a message about a copy, once a batch is durable. It replaces an unsent one of the same session.
+    pub fn send_copy(
+        &mut self,
+        (to, workload, session): (NodeId, WorkloadName, u64),
+        message: CopyMessage,
+        after: Option<BatchId>,
+    ) {
+        self.copies.retain(|(_, node, unsent)| {
+            *node != to || !matches!(unsent, Extension::Copy(_, other, _) if *other == session)
+        });
+        self.copies.push_back((after.unwrap_or(BatchId(0)), to, Extension::Copy(workload, session, message)));
+    }
+
+    pub fn poll_copy(&mut self) -> Option<(NodeId, Extension)> {
+        let ready = self.copies.iter().position(|(after, ..)| *after <= self.durable)?;
+        self.copies.remove(ready).map(|(_, to, message)| (to, message))
     }
 
     /// Whether anything waited for it.

@@ -11,6 +11,7 @@ use super::view::{Terms, View, Voters};
 use super::{CLEAN_AGAIN, RETRY_AFTER, Register, Registers, place};
 use crate::common::{Backoff, Quorum};
 use crate::context::Context;
+use crate::durability::StoreError::{NotApplied, Refused};
 use crate::register::{Ballot, Content, RegisterBody};
 use orbweave_model::NodeId;
 use orbweave_model::plant::{self, Plant};
@@ -33,7 +34,9 @@ const REMEMBERED_BYTES_MAX: usize = 1_024;
 /// What one voter alone may say of ballots, ahead of this node's clock, in microseconds.
 const CREDIBLE_AHEAD: u64 = 40_000_000;
 
-const NO_VOTERS: &str = "nobody keeps this store: deploy the workload again, so that nodes are chosen for it";
+const VOTERS_CHANGED: &str = "the voters changed during the upload, and too few of them have the object";
+pub(super) const NO_VOTERS: &str =
+    "nobody keeps this store: deploy the workload again, so that nodes are chosen for it";
 
 impl Registers {
     fn ask(&mut self, ctx: &Context, to: impl IntoIterator<Item = NodeId>, number: u64, body: &RegisterBody) {
@@ -68,7 +71,9 @@ impl Registers {
             return;
         }
         let Some(voters) = view.others.voters(&register.0) else {
-            tasks.iter().for_each(|task| self.commands.finish(task, vec![Err(NO_VOTERS.to_owned())]));
+            tasks
+                .iter()
+                .for_each(|task| self.commands.finish(task, vec![Err(Refused(NO_VOTERS.to_owned()))]));
             return;
         };
         batch.into_iter().for_each(|batch| self.batching.begin(batch));
@@ -169,7 +174,16 @@ impl Registers {
                     }
                 }
                 let mut draft = Draft::new(&base, &register.1.1, (terms, bytes), ctx.wall());
-                let results: Vec<_> = round.tasks.iter().map(|task| draft.take(&task.work, ballot)).collect();
+                let lacks_bytes = |task: &Task| {
+                    let is_quorum =
+                        |holders: &[NodeId]| Quorum(&round.voters.nodes).is_most(|n| holders.contains(n));
+                    self.commands.holders(task).is_some_and(|holders| !is_quorum(holders))
+                };
+                let take = |task: &Task| match lacks_bytes(task) {
+                    true => vec![Err(NotApplied(VOTERS_CHANGED.to_owned()))],
+                    false => draft.take(&task.work, ballot),
+                };
+                let results: Vec<_> = round.tasks.iter().map(take).collect();
                 if draft.is_changed {
                     self.marks += 1;
                     let mark = (self.writer, self.marks);
@@ -177,8 +191,8 @@ impl Registers {
                     round.attempt(mark, content.writes, results.clone());
                     round.tasks.iter().for_each(|task| self.commands.note_write(task));
                     (content, results)
-                } else if round.is_held() && !round.cleans() {
-                    // Nothing is to be written.
+                } else if round.is_held() && !round.cleans() && !round.has_tried() {
+                    // Nothing is to be written, and no earlier attempt has to be superseded.
                     let tasks = std::mem::take(&mut round.tasks);
                     self.end_round(register);
                     for (task, result) in tasks.iter().zip(results) {

@@ -5,6 +5,8 @@
 //! are times: a voter that starts refuses all that its clock could have let it promise before. The few
 //! promises that are further ahead are written down ([`Replica::reserve`]).
 
+mod copies;
+
 use crate::io::BatchId;
 use crate::object;
 use crate::register::{Ballot, Content, RegisterBody, RegisterEntry};
@@ -26,6 +28,8 @@ const RESERVED_AHEAD: u64 = 1_000_000;
 const NEXT_AHEAD_MAX: u64 = 1_000;
 /// What an entry takes beside its bytes.
 pub(super) const ENTRY_BYTES: usize = 64;
+/// What it takes in memory beyond that: ballots, marks, allocations and its place in the tree.
+const OVERHEAD_BYTES: u64 = 256;
 /// What each mark takes in a letter, and the names of a register.
 const MARK_BYTES: usize = 20;
 const NAMES_BYTES: u64 = 160;
@@ -48,12 +52,28 @@ struct Register {
     content: Content,
     /// The batch that makes this durable.
     written_in: BatchId,
+    /// During a copy: the sources that listed the key, and those that listed this very ballot, as bits.
+    listed: u16,
+    same: u16,
+}
+
+/// A register that was written, as a copy sees it.
+pub(super) struct Held<'a> {
+    pub ballot: Ballot,
+    pub content: &'a Content,
+    pub written_in: BatchId,
+    pub bytes: u64,
+    /// An upper limit of its size in a message.
+    pub wire_bytes: u64,
 }
 
 /// What a store holds.
 #[derive(Debug, Clone, Copy, Default)]
 struct Size {
     registers: usize,
+    /// Registers that have a value.
+    values: u64,
+    memory: u64,
     /// As they count towards what the manifest grants it.
     bytes: u64,
 }
@@ -111,15 +131,27 @@ impl Replica {
         let size = self.sizes.entry(key.0.clone()).or_default();
         (size.registers, size.bytes) = (size.registers + 1, size.bytes.saturating_add(new));
         self.highest = self.highest.max(promised);
-        let register = Register { promised, ballot, content, written_in };
-        if let Some(old) = self.registers.insert(key.clone(), register) {
-            self.free(&key, &old.content);
+        size.values += u64::from(content.value.is_some());
+        size.memory += memory(&key, &content);
+        match self.registers.get_mut(&key) {
+            Some(register) => {
+                let listed = register.listed;
+                let new = Register { promised, ballot, content, written_in, listed, same: 0 };
+                let old = std::mem::replace(register, new);
+                self.free(&key, &old.content);
+            }
+            None => {
+                self.registers
+                    .insert(key, Register { promised, ballot, content, written_in, listed: 0, same: 0 });
+            }
         }
     }
 
     fn free(&mut self, key: &Key, content: &Content) {
         if let Some(size) = self.sizes.get_mut(&key.0) {
             size.bytes = size.bytes.saturating_sub(counted(key, content));
+            size.values -= u64::from(content.value.is_some());
+            size.memory -= memory(key, content);
             size.registers -= 1;
             if size.registers == 0 {
                 self.sizes.remove(&key.0);
@@ -245,34 +277,11 @@ impl Replica {
         while bytes < PAGE_BYTES_MAX as u64
             && let Some((key, register)) = rest.next()
         {
-            bytes += size(key, &register.content)
-                + (MARK_BYTES * register.content.marks.len()) as u64
-                + NAMES_BYTES;
+            bytes += wire_bytes(key, &register.content);
             batch = batch.max(register.written_in);
             page.push(entry(key, register.ballot, &register.content));
         }
         (RegisterBody::Copied(page, self.highest.max(self.start), rest.peek().is_some()), batch)
-    }
-
-    /// Takes over what most voters have: all that was here is gone. What is to be written.
-    pub fn replace(
-        &mut self,
-        registers: BTreeMap<Key, (Ballot, Content)>,
-        highest: Ballot,
-        (wall, batch): (Wall, BatchId),
-    ) -> (Vec<Key>, Vec<(Key, Ballot, Content)>, u64) {
-        let gone = std::mem::take(&mut self.registers).into_keys();
-        let gone = gone.filter(|key| !registers.contains_key(key)).collect();
-        self.sizes.clear();
-        // What others promised meanwhile is hardly above what most of them had, or their clocks.
-        let by_clock = ballot_at(wall).saturating_add(FORGOTTEN_AHEAD);
-        self.raise(Ballot(highest.0.saturating_add(RESERVED_AHEAD).max(by_clock), 0));
-        let mut new = Vec::with_capacity(registers.len());
-        for (key, (ballot, content)) in registers {
-            new.push((key.clone(), ballot, content.clone()));
-            self.put(key, ballot, ballot, content, batch);
-        }
-        (gone, new, self.floor.0)
     }
 
     /// Forgets registers that nobody wrote, and that were promised before this ballot.
@@ -322,6 +331,15 @@ impl Replica {
         self.sizes.get(store).map_or(0, |size| size.bytes)
     }
 
+    /// The values and bytes of each store.
+    pub fn usage(&self) -> impl Iterator<Item = (&str, u64, u64)> {
+        self.sizes.iter().map(|(store, size)| (store.as_str(), size.values, size.bytes))
+    }
+
+    pub fn memory(&self) -> u64 {
+        self.sizes.values().map(|size| size.memory).sum()
+    }
+
     /// Keys and bytes of all key-value stores.
     pub fn size(&self) -> (usize, u64) {
         let stores = self.sizes.iter().filter(|(store, _)| object::container_of(store).is_none());
@@ -342,7 +360,16 @@ fn counted(key: &Key, content: &Content) -> u64 {
     }
 }
 
-/// What a register takes of a voter's memory.
+/// An estimate of what a register takes of a voter's memory.
+fn memory(key: &Key, content: &Content) -> u64 {
+    size(key, content) + OVERHEAD_BYTES
+}
+
+fn wire_bytes(key: &Key, content: &Content) -> u64 {
+    size(key, content) + (MARK_BYTES * content.marks.len()) as u64 + NAMES_BYTES
+}
+
+/// The size of a register in a key-value store.
 pub(super) fn size((_, key): &Key, content: &Content) -> u64 {
     (key.len() + content.value.as_ref().map_or(0, |value| value.len()) + ENTRY_BYTES) as u64
 }

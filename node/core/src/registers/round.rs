@@ -7,7 +7,7 @@
 //! one before, or knows that it had no effect.
 
 use super::batching::Batch;
-use super::commands::{Task, UNKNOWN};
+use super::commands::{Task, indeterminate};
 use super::draft::{Act, Piece, Result, Work};
 use super::view::Voters;
 use crate::common::Quorum;
@@ -191,7 +191,7 @@ impl Round {
             content.marks.len() == WRITERS_MAX && since >= WRITERS_MAX as u64
         };
         if self.attempts.iter().any(is_forgotten) {
-            return Fate::Done(vec![vec![Err(UNKNOWN.to_owned())]; self.tasks.len()]);
+            return Fate::Done(vec![vec![Err(indeterminate())]; self.tasks.len()]);
         }
         Fate::Nothing
     }

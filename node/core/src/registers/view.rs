@@ -1,6 +1,7 @@
 //! What registers ask of the rest of the node. They read it, and change nothing of it.
 
 use crate::exclusive::Change;
+use crate::protocol::extension::Standing;
 use orbweave_model::{NodeId, Wall, WorkloadName};
 use std::time::Duration;
 
@@ -34,7 +35,10 @@ pub(crate) trait Others {
     fn votes_by(&self, workload: &WorkloadName) -> Option<Change>;
     /// Whether a node may read and write shared stores.
     fn may_use(&self, node: NodeId) -> bool;
-    /// Whether a node is to have all that this one holds of them.
+    /// This node's standing as the source of a copy from a voter set, and whether it has data of that set.
+    /// None if it must not be a source for that node.
+    fn as_source(&self, workload: &WorkloadName, to: NodeId, base: Change) -> Option<(Standing, bool)>;
+    /// Whether a released node may copy all that this one holds.
     fn may_copy(&self, workload: &WorkloadName, node: NodeId) -> bool;
     /// What its manifest says of one. None if it names none of this name.
     fn terms(&self, workload: &WorkloadName, store: &str) -> Option<Terms>;

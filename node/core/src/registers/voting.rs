@@ -31,7 +31,7 @@ impl Registers {
         let to = (from != ctx.me).then_some(from);
         let place = match body {
             RegisterBody::Copy(workload, after) => {
-                return self.give_copy(ctx, view, to, round, (workload, after));
+                return self.give_copy(view, (from, round), (workload, after));
             }
             RegisterBody::Read(ref place)
             | RegisterBody::Prepare(ref place, _)
@@ -43,6 +43,10 @@ impl Registers {
         let Place { workload, change, store, key } = place;
         let is_known = is_current(&store, view.others.since(&workload));
         if !is_known || view.others.votes_by(&workload) != Some(change) || !view.others.may_use(from) {
+            let is_outdated = view.others.voters(&workload).is_some_and(|voters| voters.change > change);
+            if is_outdated && to.is_some() && view.others.may_use(from) {
+                self.outdated.insert((from, workload));
+            }
             // So that it need not wait: it may be that this node does not know of it yet.
             return self.post.send(to, round, RegisterBody::Refused(Ballot::default()));
         }
@@ -78,13 +82,16 @@ impl Registers {
                 match replica.accept(&key, (ballot, next), &content, (wall, batch)) {
                     Ok(()) => {
                         ctx.write(put(&workload, &key, ballot, content));
+                        self.sessions.note_write(&workload, &key);
                         (RegisterBody::Accepted, batch)
                     }
                     Err(promised) => (RegisterBody::Refused(promised), BatchId(0)),
                 }
             }
             RegisterBody::Forget(_, ballot) => {
-                if replica.forget(&key, ballot) {
+                // A copy in progress could miss the deletion, or bring the value back.
+                let is_copying = self.sessions.is_serving(&workload) || self.copies.contains_key(&workload);
+                if !is_copying && replica.forget(&key, ballot) {
                     ctx.write(Write::DropEntry { key: disk_key(&workload, &key) });
                 }
                 return;
@@ -113,7 +120,13 @@ impl Registers {
         for (workload, replica) in &mut self.replicas {
             let (since, is_replaced) = (view.others.since(workload), view.others.is_replaced(workload));
             let is_gone = |store: &str| is_replaced || since == Since::Deleted || !is_current(store, since);
-            for key in replica.remove_stores(is_gone) {
+            let removed = replica.remove_stores(is_gone);
+            if !removed.is_empty() {
+                // Copies in progress may have listed these keys.
+                self.sessions.close(workload);
+                self.lost.remove(workload);
+            }
+            for key in removed {
                 ctx.write(Write::DropEntry { key: disk_key(workload, &key) });
             }
         }
@@ -121,7 +134,7 @@ impl Registers {
 }
 
 /// Whether a content is within bounds.
-fn is_sound(content: &Content) -> bool {
+pub(super) fn is_sound(content: &Content) -> bool {
     content.marks.len() <= WRITERS_MAX
         && content.value.as_ref().is_none_or(|value| value.len() <= VALUE_BYTES_MAX)
 }

@@ -7,11 +7,12 @@
 use super::rooms::rooms;
 use super::slots::{Taken, Vacant};
 use super::view::View;
-use super::zone::GATEWAYS;
+use super::zone::{GATEWAYS, ZoneState};
 use super::{Gateway, Zones};
 use crate::context::Context;
 use crate::io::Output;
 use crate::message::Message;
+use crate::protocol::roster::with_support;
 use crate::summary::{NAMED_MAX, Office, Summary};
 use minicbor::bytes::ByteVec;
 use orbweave_model::{Mono, NodeId, SlotRange, WorkloadName};
@@ -166,7 +167,12 @@ impl Zones {
     fn leave_office(&mut self, ctx: &mut Context, view: &View<'_>) {
         if let Some(generation) = self.leave(ctx) {
             let summary = Summary { office: Office::None, ..self.summary(ctx, view, generation, false) };
-            ctx.publish(RecordKind::SUMMARY, &ctx.me.to_string(), summary.encode(), Vec::new());
+            ctx.publish(
+                RecordKind::SUMMARY,
+                &ctx.me.to_string(),
+                with_support(&summary.encode()),
+                Vec::new(),
+            );
         }
     }
 
@@ -217,6 +223,12 @@ impl Zones {
         if let Some(gate) = &mut self.gate {
             gate.membership.heard_indirectly(now, peer);
         }
+    }
+
+    /// Whether a node of another zone may be alive, as far as zones and their gateways are known to be.
+    pub fn may_live(&self, zone: &str, node: NodeId) -> bool {
+        self.states.get(zone).is_some_and(|state| *state != ZoneState::Lost)
+            && !self.gate.as_ref().is_some_and(|gate| gate.down.contains_key(&node))
     }
 
     pub fn is_heard_indirectly(&self, peer: NodeId) -> bool {
@@ -396,7 +408,7 @@ impl Zones {
         }
         if due {
             let summary = self.summary(ctx, view, generation, leads);
-            let (key, body) = (ctx.me.to_string(), summary.encode());
+            let (key, body) = (ctx.me.to_string(), with_support(&summary.encode()));
             if is_contradicted {
                 ctx.contradict(RecordKind::SUMMARY, &key, body);
             } else {

@@ -159,6 +159,10 @@ impl Zones {
         self.gateways.get(&gateway).map(|gateway| gateway.summary.zone.as_str())
     }
 
+    pub fn summary_of(&self, gateway: NodeId) -> Option<&Summary> {
+        self.gateways.get(&gateway).map(|gateway| &*gateway.summary)
+    }
+
     /// The last summary of each gateway.
     pub fn summaries(&self) -> impl Iterator<Item = (NodeId, &Arc<Summary>)> {
         self.gateways.iter().map(|(node, gateway)| (*node, &gateway.summary))

@@ -127,7 +127,7 @@ fn voters_are_changed_one_set_after_the_other_and_keep_their_lease() {
     let why = |after: &Exclusive, is_here: bool| leases.may_be_lent_by(name, after, &[], |_| is_here).err();
     assert_eq!(why(&before, false), None, "nothing changes");
     assert_eq!(why(&next, true), None);
-    assert!(why(&next, false).unwrap().contains("does not see most of the voters"));
+    assert!(why(&next, false).unwrap().contains("does not see a majority of the voters"));
     assert!(why(&Exclusive { lease_ms: 9_000, ..next }, true).unwrap().contains("which stays"));
     let stranger = Exclusive { voters: vec![bench.id(4)], ..before };
     assert!(why(&stranger, true).unwrap().contains("has other voters"));

@@ -1,14 +1,15 @@
 //! Objects of a container, each in a register of its index.
 
 use super::{Draft, Piece, Result};
+use crate::durability::StoreError::Refused;
 use crate::object::{self, ObjectChange, ObjectEntry, UPLOAD_TIME_MAX};
 
 impl Draft<'_> {
     pub(super) fn change(&mut self, change: ObjectChange) -> Result<Piece> {
         let was = self.content.value.as_ref().map(|value| value.as_slice());
-        let mut entry = ObjectEntry::decode(was).map_err(|e| e.to_string())?;
+        let mut entry = ObjectEntry::decode(was).map_err(|e| Refused(e.to_string()))?;
         let before = was.map_or(0, |value| object::counted(self.key, value));
-        entry.change(change, self.wall)?;
+        entry.change(change, self.wall).map_err(Refused)?;
         let value = entry.encode();
         if value.as_deref() == was {
             return Ok(Piece::Done);
@@ -17,7 +18,7 @@ impl Draft<'_> {
         // What the container has beside this object.
         let others = self.bytes.saturating_sub(before);
         if after > before && others.saturating_add(after) > self.terms.bytes_max {
-            return Err(object::full(self.terms.bytes_max));
+            return Err(Refused(object::full(self.terms.bytes_max)));
         }
         self.is_changed = true;
         // While there is no object yet, the register goes with its uploads.

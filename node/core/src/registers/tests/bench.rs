@@ -3,14 +3,16 @@
 
 use super::history::{Call, Op, check};
 use crate::context::Context;
+use crate::durability::{FetchOutcome, StoreError, StoreEvent};
 use crate::exclusive::Change;
 use crate::io::{BatchId, CommandId, Output, Write};
-use crate::leases::StoreCopy;
-use crate::register::{RegisterMessage, StoreOperation, StoreOutcome, StoreRequest};
+use crate::letter::Letter;
+use crate::protocol::extension::{Extension, Standing};
+use crate::register::{StoreOperation, StoreOutcome, StoreRequest};
 use crate::registers::view::{Others, Since, Terms, View, Voters};
-use crate::registers::{Registers, StoreOutput};
+use crate::registers::{CopyPlan, Goal, Registers};
 use crate::testing::Papers;
-use orbweave_model::{NodeId, WorkloadName, limit, wire};
+use orbweave_model::{NodeId, Wall, WorkloadName, limit, wire};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use std::collections::{BTreeMap, BTreeSet};
@@ -53,6 +55,10 @@ impl Others for Zone {
         self.all.contains(&node)
     }
 
+    fn as_source(&self, _: &WorkloadName, _: NodeId, _: Change) -> Option<(Standing, bool)> {
+        (!self.lacks).then_some((Standing::default(), true))
+    }
+
     fn may_copy(&self, _: &WorkloadName, _: NodeId) -> bool {
         !self.lacks
     }
@@ -83,7 +89,7 @@ pub struct Bench {
     pub at_once_max: usize,
     pub now_ms: u64,
     papers: Papers,
-    letters: Vec<(u64, usize, usize, Vec<RegisterMessage>)>,
+    letters: Vec<(u64, usize, usize, Vec<u8>)>,
     commands: u64,
     /// Who waits for what: the key, the call, and the node.
     open: BTreeMap<CommandId, (String, usize, usize)>,
@@ -91,7 +97,7 @@ pub struct Bench {
     pub errors: Vec<String>,
     pub keys: Vec<String>,
     /// Answers to [`Bench::request`]; none yet where it waits.
-    pub answers: BTreeMap<CommandId, Option<Result<StoreOutcome, String>>>,
+    pub answers: BTreeMap<CommandId, Option<Result<StoreOutcome, StoreError>>>,
 }
 
 fn workload() -> WorkloadName {
@@ -188,9 +194,12 @@ impl Bench {
         }
         let mut letters = Vec::new();
         while let Some((to, messages)) = registers.poll_letter() {
-            letters.push((to, messages));
+            letters.push((to, Letter::Registers(messages).encode()));
         }
-        let outputs: Vec<_> = std::iter::from_fn(|| registers.poll_output()).collect();
+        while let Some((to, message)) = registers.poll_copy() {
+            letters.push((to, wire::encode(&message)));
+        }
+        let events: Vec<_> = std::iter::from_fn(|| registers.poll_event()).collect();
         for (to, messages) in letters {
             let to = self.members.iter().position(|member| member.ctx.me == to).unwrap();
             if self.dice.random_range(0..100) >= self.lost {
@@ -199,12 +208,19 @@ impl Bench {
                 self.letters.push((at, i, to, messages));
             }
         }
-        for StoreOutput::Answered { id, result } in outputs {
-            self.answered(id, result);
+        for event in events {
+            match event {
+                StoreEvent::Completed { id, result } => self.answered(id, result),
+                StoreEvent::FetchObject(fetch) => {
+                    self.act(i, |registers, ctx, _| {
+                        registers.on_object_fetched(ctx, fetch.id, &FetchOutcome::Stored)
+                    });
+                }
+            }
         }
     }
 
-    fn answered(&mut self, id: CommandId, result: Result<StoreOutcome, String>) {
+    fn answered(&mut self, id: CommandId, result: Result<StoreOutcome, StoreError>) {
         if let Some(answer) = self.answers.get_mut(&id) {
             *answer = Some(result);
             return;
@@ -217,11 +233,11 @@ impl Bench {
             Ok(outcome) => outcome,
             Err(why) => {
                 let (key, index, _) = self.open.remove(&id).unwrap();
-                if !why.contains("may have been written") {
+                if !matches!(why, StoreError::Indeterminate(_)) {
                     // Nothing was done: as if it had never been asked for.
                     self.calls.get_mut(&key).unwrap()[index].op = Op::Read(None);
                 }
-                return self.errors.push(why);
+                return self.errors.push(why.to_string());
             }
         };
         let (key, index, _) = self.open.remove(&id).expect("one answer for each command");
@@ -269,7 +285,7 @@ impl Bench {
     fn operate(&mut self, i: usize, id: CommandId, store: &str, operation: StoreOperation) {
         let within = Duration::from_secs(5);
         let request = StoreRequest { workload: workload(), store: store.to_owned(), operation, within };
-        self.act(i, |registers, ctx, view| registers.operate(ctx, view, id, request));
+        self.act(i, |registers, ctx, view| registers.operate(ctx, view, id, (request, None)));
     }
 
     /// A node lists all keys.
@@ -307,7 +323,17 @@ impl Bench {
             }
             for (_, from, to, messages) in letters {
                 let from = self.id(from);
-                self.act(to, |registers, ctx, view| registers.handle_messages(ctx, view, from, messages));
+                self.act(to, |registers, ctx, view| {
+                    match (Letter::decode(&messages), Extension::decode(&messages)) {
+                        (Ok(Letter::Registers(messages)), _) => {
+                            registers.handle_messages(ctx, view, from, messages)
+                        }
+                        (_, Ok(Extension::Copy(workload, session, message))) => {
+                            registers.handle_copy(ctx, view, (from, workload, session), message);
+                        }
+                        other => panic!("{other:?}"),
+                    }
+                });
             }
         }
     }
@@ -344,10 +370,19 @@ impl Bench {
         self.members[i] = member;
         if loses_disk && i < self.voters {
             self.members[i].lacks = true;
-            let sources = (0..self.voters).filter(|other| *other != i).map(|other| self.id(other)).collect();
-            let count = self.voters / 2 + 1;
-            let copy = StoreCopy { workload: workload(), change: Change::default(), sources, count };
-            self.act(i, |registers, ctx, _| registers.want_copies(ctx, vec![copy]));
+            let voters: Vec<NodeId> = (0..self.voters).map(|voter| self.id(voter)).collect();
+            let holders: Vec<NodeId> = voters.iter().copied().filter(|voter| *voter != self.id(i)).collect();
+            let plan = CopyPlan {
+                since: Wall(0),
+                base: (Change::default(), voters),
+                goal: Goal::Repair,
+                keeps_own: false,
+                counts_itself: false,
+                is_lost: true,
+                sources: holders.iter().map(|holder| (*holder, None)).collect(),
+                holders,
+            };
+            self.act(i, |registers, ctx, _| registers.plan_copy(ctx, &workload(), Some(plan)));
         }
     }
 

@@ -20,7 +20,7 @@ fn change(bench: &mut Bench, name: &str, change: ObjectChange) -> Result<StoreOu
     let operation = StoreOperation::Change(vec![(name.to_owned(), change)]);
     let command = bench.request(0, &object::index_of("images"), operation);
     bench.pass(200);
-    bench.answers.remove(&command).flatten().expect("an answer")
+    bench.answers.remove(&command).flatten().expect("an answer").map_err(|error| error.to_string())
 }
 
 fn names(bench: &mut Bench) -> Vec<String> {

@@ -1,0 +1,145 @@
+//! The state of a group for operators, and the risks of stopping one of its nodes.
+
+use super::Voters;
+use super::view::{Group, Reach};
+use crate::common::Quorum;
+use crate::durability::{
+    COPIES, ChangeReport, GroupKind, GroupReport, Health, Obstacle, Risk, RiskKind, StoreUsage, VoterReport,
+    VoterState,
+};
+use crate::protocol::roster::Usage;
+use orbweave_model::{Mono, Namespace, NodeId};
+
+impl Group<'_> {
+    /// `switches` tells whether the switch to the node's set is decided.
+    fn voter(&self, node: NodeId, switches: bool) -> VoterReport {
+        let member = self.nodes.member(node);
+        let copy = self.rosters.get(&node).and_then(|roster| roster.copy);
+        let is_voter = self.voters.lenders().contains(&node);
+        // A voter that stays has its data during the switch, too.
+        let stays =
+            switches && self.voters.next.as_ref().is_some_and(|next| next.after == self.term_of(node));
+        let stays =
+            stays && self.previous().contains(&node) && self.rosters.get(&node).is_none_or(|r| r.has_data);
+        let is_lost = node == self.me && self.tenure.is_lost;
+        let state = match member.reach {
+            Reach::Revoked => VoterState::Revoked,
+            Reach::Unreachable => VoterState::Unreachable,
+            Reach::Alive if is_voter && !is_lost && (self.has_joined(node) || stays) => VoterState::Ready,
+            Reach::Alive => VoterState::Copying(copy.map_or(0, |copy| copy.percent.min(100))),
+        };
+        VoterReport {
+            node,
+            name: self.nodes.name(node),
+            zone: member.zone.map(str::to_owned),
+            state,
+            is_drained: member.is_drained,
+            is_too_old: member.is_released,
+        }
+    }
+
+    /// The sizes that the voter with the most data has published.
+    pub fn published_usage(&self) -> Vec<Usage> {
+        let rosters = self.voters.all().into_iter().filter_map(|node| Some((node, self.rosters.get(&node)?)));
+        let bytes = |usage: &[Usage]| usage.iter().fold(0_u64, |sum, usage| sum.saturating_add(usage.bytes));
+        let best =
+            rosters.max_by_key(|(node, roster)| (self.is_alive(*node), roster.term, bytes(&roster.usage)));
+        best.map(|(_, roster)| roster.usage.clone()).unwrap_or_default()
+    }
+
+    /// Whether the decided switch can finish: its sources and a majority of its voters are alive.
+    fn is_switching(&self) -> bool {
+        let (voters, is_alive) = (self.voters.lenders(), |node: &NodeId| self.is_alive(*node));
+        let has_source = Quorum(&self.voters.voters).is_most(is_alive)
+            || voters.iter().any(|voter| is_alive(voter) && self.has_joined(*voter));
+        !self.is_followed() && Quorum(voters).is_most(is_alive) && has_source
+    }
+}
+
+impl Voters {
+    /// The change in progress, or the obstacle to one.
+    fn change(&self, now: Mono, group: &Group<'_>) -> Result<Option<ChangeReport>, Obstacle> {
+        let voters = group.voters.lenders();
+        let report = |from: &[NodeId], to: &[NodeId], is_decided| {
+            let to = to.iter().map(|node| group.voter(*node, is_decided)).collect();
+            ChangeReport { from: from.to_vec(), to, is_decided }
+        };
+        if !group.is_followed() && !group.is_switching() {
+            return Err(Obstacle::NoQuorum);
+        }
+        if !group.previous().is_empty() {
+            return Ok(Some(report(group.previous(), voters, true)));
+        }
+        let planned = self.plan(now, group);
+        let invited = voters.iter().find_map(|voter| group.invitation_of(*voter));
+        let is_ordered = group.order.as_ref().is_some_and(|order| order.after == group.voters.change());
+        let next = match (planned, invited) {
+            (Err(Obstacle::NoQuorum), _) => return Err(Obstacle::NoQuorum),
+            (Ok(Some(ordered)), _) if is_ordered => Some(ordered),
+            (_, Some(invited)) => Some(invited.to_vec()),
+            (planned, None) => planned?,
+        };
+        Ok(next.map(|next| report(voters, &next, false)))
+    }
+
+    pub fn report(
+        &self,
+        now: Mono,
+        group: &Group<'_>,
+        (namespace, is_deleted): (Namespace, bool),
+        stores: Vec<StoreUsage>,
+    ) -> GroupReport {
+        let nodes = group.voters.lenders();
+        let voters: Vec<VoterReport> = nodes.iter().map(|node| group.voter(*node, true)).collect();
+        let copies = voters.iter().filter(|voter| voter.state == VoterState::Ready).count();
+        let health = match copies {
+            _ if copies < Quorum(nodes).size() && !group.is_switching() => Health::Unavailable,
+            _ if copies < nodes.len() => Health::Degraded,
+            ..COPIES => Health::Unreplicated,
+            _ => Health::Healthy,
+        };
+        let change = self.change(now, group);
+        let obstacle = change.as_ref().err().copied();
+        let lost = nodes.iter().filter_map(|node| group.rosters.get(node)).map(|roster| roster.lost_objects);
+        GroupReport {
+            workload: group.name.clone(),
+            namespace,
+            kind: if group.since.is_some() { GroupKind::Stores } else { GroupKind::Exclusive },
+            is_deleted,
+            set: group.voters.change(),
+            voters,
+            copies,
+            wanted: nodes.len().max(COPIES),
+            health,
+            change: change.ok().flatten(),
+            obstacle: if health == Health::Unavailable { Some(Obstacle::NoQuorum) } else { obstacle },
+            stores,
+            lost_objects: lost.max().unwrap_or(0),
+        }
+    }
+
+    /// The risk to a group of stopping a node now.
+    pub fn risk(&self, now: Mono, group: &Group<'_>, node: NodeId) -> Option<Risk> {
+        let voters = group.voters.lenders();
+        let risk = |kind, obstacle| Some(Risk { workload: group.name.clone(), kind, obstacle });
+        let change = self.change(now, group);
+        if !voters.contains(&node) {
+            // An invited node may be elected at any moment, until the voters have seen that it is drained.
+            let is_needed = group.previous().contains(&node) || group.is_learner(node);
+            return risk(RiskKind::Moving, change.err()).filter(|_| is_needed);
+        }
+        let others = || voters.iter().copied().filter(|voter| *voter != node && group.is_alive(*voter));
+        let ready = others().filter(|voter| group.has_joined(*voter)).count();
+        // Waiting helps while another voter is copying.
+        let obstacle =
+            change.as_ref().err().copied().filter(|_| others().count() == ready || !group.is_followed());
+        let member = group.nodes.member(node);
+        match change {
+            _ if ready == 0 => risk(RiskKind::OnlyCopy, obstacle),
+            _ if ready < Quorum(voters).size() => risk(RiskKind::Quorum, obstacle),
+            Ok(Some(_)) => risk(RiskKind::Moving, None),
+            Err(obstacle) if member.is_drained => risk(RiskKind::Moving, Some(obstacle)),
+            _ => None,
+        }
+    }
+}

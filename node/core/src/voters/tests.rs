@@ -1,0 +1,280 @@
+//! The choice of voters and their election, without the rest of a node.
+
+use super::election::Campaign;
+use super::history::History;
+use super::planning::{first_voters, next_voters};
+use super::view::{Group, Member, Nodes, Reach, Seen};
+use crate::context::Context;
+use crate::durability::{Obstacle, VoterOrder};
+use crate::exclusive::Exclusive;
+use crate::leases::Tenure;
+use crate::protocol::roster::{Election, Roster};
+use crate::testing::Papers;
+use orbweave_model::{Labels, NodeId, Wall, WorkloadName};
+use orbweave_trust::Strict;
+use rand::{RngExt, SeedableRng};
+use rand_chacha::ChaCha8Rng;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Nodes by their number, from 0.
+struct Fleet {
+    name: WorkloadName,
+    contexts: Vec<Context>,
+    zones: Vec<&'static str>,
+    labels: Vec<Labels>,
+    dead: BTreeSet<usize>,
+    drained: BTreeSet<usize>,
+    released: BTreeSet<usize>,
+}
+
+impl Fleet {
+    fn new(zones: &[&'static str]) -> Self {
+        let papers = Papers::new();
+        let context = |number: usize| {
+            let mut ctx = papers.context(number as u8 + 1);
+            ctx.check = Arc::new(Strict);
+            ctx
+        };
+        Self {
+            name: "shop".parse().unwrap(),
+            contexts: (0..zones.len()).map(context).collect(),
+            zones: zones.to_vec(),
+            labels: vec![Labels::default(); zones.len()],
+            dead: BTreeSet::new(),
+            drained: BTreeSet::new(),
+            released: BTreeSet::new(),
+        }
+    }
+
+    fn ids(&self, numbers: &[usize]) -> Vec<NodeId> {
+        numbers.iter().map(|number| self.contexts[*number].me).collect()
+    }
+
+    fn number(&self, node: NodeId) -> usize {
+        self.contexts.iter().position(|ctx| ctx.me == node).unwrap()
+    }
+
+    fn voters(&self, numbers: &[usize]) -> Exclusive {
+        Exclusive { voters: self.ids(numbers), lease_ms: 2_000, next: None }
+    }
+
+    fn group<'a>(&'a self, voters: &'a Exclusive) -> Group<'a> {
+        Group {
+            name: &self.name,
+            voters,
+            since: Some(Wall(1)),
+            is_dropped: false,
+            across_zones: false,
+            is_known_to_released: true,
+            rosters: BTreeMap::new(),
+            votes: BTreeMap::new(),
+            order: None,
+            me: voters.lenders()[0],
+            tenure: Tenure { is_current: true, remembers: true, ..Tenure::default() },
+            nodes: self,
+        }
+    }
+
+    /// The numbers of the next voters, in order.
+    fn plan(&self, group: &Group<'_>, is_overdue: bool) -> Result<Option<Vec<usize>>, Obstacle> {
+        let numbers =
+            |next: Vec<NodeId>| next.into_iter().map(|node| self.number(node)).collect::<BTreeSet<_>>();
+        let next = next_voters(group, |_, _| is_overdue, |_| false)?;
+        Ok(next.map(|next| numbers(next).into_iter().collect()))
+    }
+
+    fn next(&self, voters: &[usize], is_overdue: bool) -> Result<Option<Vec<usize>>, Obstacle> {
+        self.plan(&self.group(&self.voters(voters)), is_overdue)
+    }
+
+    fn first_zones(&self, zone: &str, across_zones: bool) -> Vec<&str> {
+        let first = first_voters(&self.name, self, (zone, across_zones), &self.candidates());
+        let mut zones: Vec<&str> = first.into_iter().map(|node| self.zones[self.number(node)]).collect();
+        zones.sort_unstable();
+        zones
+    }
+}
+
+impl Nodes for Fleet {
+    fn member(&self, node: NodeId) -> Member<'_> {
+        let number = self.number(node);
+        Member {
+            reach: if self.dead.contains(&number) { Reach::Unreachable } else { Reach::Alive },
+            zone: Some(self.zones[number]),
+            labels: Some(&self.labels[number]),
+            free_memory: None,
+            is_released: self.released.contains(&number),
+            is_drained: self.drained.contains(&number),
+            keeps_data: false,
+        }
+    }
+
+    fn candidates(&self) -> Vec<NodeId> {
+        let is_open =
+            |n: &usize| ![&self.dead, &self.drained, &self.released].iter().any(|set| set.contains(n));
+        self.ids(&(0..self.zones.len()).filter(is_open).collect::<Vec<_>>())
+    }
+
+    fn has_large_zone(&self) -> bool {
+        self.zones.iter().any(|zone| self.zones.iter().filter(|other| *other == zone).count() >= 3)
+    }
+
+    fn name(&self, node: NodeId) -> String {
+        node.short()
+    }
+}
+
+#[test]
+fn one_voter_grows_to_three_but_not_to_two() {
+    assert_eq!(Fleet::new(&["a", "a"]).next(&[0], false), Err(Obstacle::NoSpareNode));
+    assert_eq!(Fleet::new(&["a", "a", "a"]).next(&[0], false), Ok(Some(vec![0, 1, 2])));
+    let mut two = Fleet::new(&["a", "a"]);
+    two.drained.insert(0);
+    assert_eq!(two.next(&[0], false), Ok(Some(vec![1])));
+}
+
+#[test]
+fn a_drained_voter_is_replaced_at_once_and_a_dead_one_after_the_delay() {
+    let mut fleet = Fleet::new(&["a"; 4]);
+    assert_eq!(fleet.next(&[0, 1, 2], true), Ok(None));
+    fleet.dead.insert(1);
+    assert_eq!(fleet.next(&[0, 1, 2], false), Err(Obstacle::WaitingForVoter));
+    fleet.drained.insert(2);
+    assert_eq!(fleet.next(&[0, 1, 2], false), Ok(Some(vec![0, 1, 3])));
+    assert_eq!(fleet.next(&[0, 1, 2], true), Ok(Some(vec![0, 2, 3])), "the missing copy comes first");
+    fleet.released.insert(2);
+    assert_eq!(fleet.next(&[0, 1, 2], true), Err(Obstacle::VotersTooOld));
+    fleet.dead.insert(2);
+    assert_eq!(fleet.next(&[0, 1, 2], true), Err(Obstacle::NoQuorum));
+}
+
+#[test]
+fn voters_stay_in_a_zone_that_has_three_nodes_unless_asked_to_spread() {
+    let fleet = Fleet::new(&["a", "a", "a", "b", "c"]);
+    assert_eq!(fleet.first_zones("a", false), ["a", "a", "a"]);
+    assert_eq!(fleet.first_zones("b", false), ["a", "a", "a"]);
+    assert_eq!(fleet.first_zones("a", true), ["a", "b", "c"]);
+    assert_eq!(fleet.next(&[0, 1, 2], false), Ok(None));
+    let small = Fleet::new(&["a", "a", "b", "c"]);
+    assert_eq!(small.first_zones("a", false), ["a", "b", "c"]);
+    assert_eq!(small.next(&[0, 1, 2], false), Ok(Some(vec![0, 2, 3])));
+}
+
+#[test]
+fn the_voters_of_exclusive_work_stay_in_their_zone() {
+    let fleet = Fleet::new(&["a", "b", "c"]);
+    let voters = fleet.voters(&[0]);
+    let group = Group { since: None, ..fleet.group(&voters) };
+    assert_eq!(fleet.plan(&group, true), Err(Obstacle::NoSpareNode));
+}
+
+#[test]
+fn no_site_gets_two_of_three_voters() {
+    let mut fleet = Fleet::new(&["a"; 6]);
+    let sites = ["a", "a", "a", "b", "b", "c"];
+    fleet.labels = sites.map(|site| [format!("site={site}").parse().unwrap()].into_iter().collect()).to_vec();
+    for name in ["shop", "cart", "stock"] {
+        let first = first_voters(&name.parse().unwrap(), &fleet, ("a", false), &fleet.candidates());
+        assert_eq!(first.iter().map(|node| sites[fleet.number(*node)]).collect::<BTreeSet<_>>().len(), 3);
+    }
+}
+
+#[test]
+fn an_order_for_one_voter_is_not_undone_by_growth() {
+    let fleet = Fleet::new(&["a"; 3]);
+    let three = fleet.voters(&[0, 1, 2]);
+    let order = Some(VoterOrder { after: three.change(), voters: fleet.ids(&[2]) });
+    assert_eq!(fleet.plan(&Group { order: order.clone(), ..fleet.group(&three) }, false), Ok(Some(vec![2])));
+    let small = fleet.voters(&[2]);
+    let unchanged = Group { order: order.clone(), ..fleet.group(&small) };
+    assert_eq!(
+        fleet.plan(&unchanged, false),
+        Ok(Some(vec![0, 1, 2])),
+        "an order that changes nothing is ignored"
+    );
+    let one = three.followed_by(fleet.ids(&[2]));
+    assert_eq!(fleet.plan(&Group { order, ..fleet.group(&one) }, false), Ok(None));
+}
+
+/// Three voters, each with its own target and its own, outdated view of the others' rosters. Returns every state
+/// that a voter published.
+fn campaign(fleet: &Fleet, seed: u64, targets: [Option<[usize; 3]>; 3]) -> Vec<(NodeId, Election)> {
+    let (papers, voters) = (Papers::new(), fleet.voters(&[0, 1, 2]));
+    let mut dice = ChaCha8Rng::seed_from_u64(seed);
+    let mut contexts = [1, 2, 3].map(|number| papers.context(number));
+    let mut campaigns = [(); 3].map(|()| Campaign::default());
+    let mut views = [(); 3].map(|()| BTreeMap::new());
+    let mut states: [Option<Election>; 3] = Default::default();
+    let mut published = Vec::new();
+    for _ in 0..120 {
+        let (i, other) = (dice.random_range(0..3), dice.random_range(0..3));
+        let roster = Roster { election: states[other].clone(), ..Roster::default() };
+        views[i].insert(voters.voters[other], Arc::new(roster));
+        let ctx = &mut contexts[i];
+        ctx.now.mono = ctx.now.mono + Duration::from_millis(dice.random_range(0..600));
+        let group = Group { rosters: views[i].clone(), ..fleet.group(&voters) };
+        let target = targets[i].map(|target| fleet.ids(&target));
+        let next = campaigns[i].step(ctx, &group, states[i].clone(), target.as_deref());
+        published.extend(next.clone().filter(|_| next != states[i]).map(|next| (ctx.me, next)));
+        states[i] = next;
+    }
+    published
+}
+
+/// The voters that a node finds after each published state.
+fn outcomes(fleet: &Fleet, published: Vec<(NodeId, Election)>) -> BTreeSet<Vec<NodeId>> {
+    let mut seen = Seen::default();
+    let outcome = |(node, election)| {
+        seen.rosters.insert(node, Arc::new(Roster { election: Some(election), ..Roster::default() }));
+        let found =
+            History::default().resolve(&fleet.contexts[0], &fleet.name, &seen, fleet.voters(&[0, 1, 2]));
+        found.next.map(|next| next.voters)
+    };
+    published.into_iter().filter_map(outcome).collect()
+}
+
+#[test]
+fn competing_proposers_never_decide_on_different_successors() {
+    let fleet = Fleet::new(&["a"; 6]);
+    let mut decided = 0;
+    for seed in 0..40 {
+        let outcomes = outcomes(&fleet, campaign(&fleet, seed, [[0, 1, 3], [0, 1, 4], [0, 2, 5]].map(Some)));
+        assert!(outcomes.len() <= 1, "seed {seed}: {outcomes:?}");
+        decided += outcomes.len();
+    }
+    assert!(decided >= 20, "{decided}");
+}
+
+#[test]
+fn one_voter_cannot_replace_two_others() {
+    let fleet = Fleet::new(&["a"; 6]);
+    assert_eq!(outcomes(&fleet, campaign(&fleet, 1, [Some([0, 1, 3]), None, None])).len(), 1);
+    assert_eq!(outcomes(&fleet, campaign(&fleet, 1, [Some([0, 3, 4]), None, None])).len(), 0);
+}
+
+#[test]
+fn a_history_proves_the_voters_without_its_signers_and_cannot_be_altered() {
+    let fleet = Fleet::new(&["a"; 5]);
+    let (ctx, first) = (&fleet.contexts[0], fleet.voters(&[0, 1, 2]));
+    let roster = |election| Arc::new(Roster { election: Some(election), ..Roster::default() });
+    let published = campaign(&fleet, 1, [Some([0, 1, 3]), None, None]).into_iter();
+    let seen = Seen { rosters: published.map(|(node, e)| (node, roster(e))).collect(), votes: Vec::new() };
+    let mut history = History::default();
+    history.resolve(ctx, &fleet.name, &seen, first.clone());
+    let decision = history.merged_with(&[]).remove(0);
+    let found = |name: &str, decision| {
+        let roster = Arc::new(Roster { history: vec![decision], ..Roster::default() });
+        let seen = Seen { rosters: BTreeMap::from([(fleet.contexts[4].me, roster)]), votes: Vec::new() };
+        History::default().resolve(ctx, &name.parse().unwrap(), &seen, first.clone()).lenders().to_vec()
+    };
+    assert_eq!(found("shop", decision.clone()), fleet.ids(&[0, 1, 3]));
+    assert_eq!(found("cart", decision.clone()), first.voters, "it is about another workload");
+    let mut other = decision.clone();
+    other.voters = fleet.ids(&[0, 1, 4]);
+    assert_eq!(found("shop", other), first.voters);
+    let mut twice = decision;
+    twice.signatures[1] = twice.signatures[0];
+    assert_eq!(found("shop", twice), first.voters);
+}
