@@ -13,6 +13,7 @@ use orbweave_host::api::event::{Event, EventKind};
 use orbweave_host::api::log::LogEntry;
 use orbweave_host::api::types::{Describe, LogLine, LogStream, NodeView};
 use orbweave_input::manifest::quantity::Span;
+use orbweave_model::uses::SharedName;
 use orbweave_model::{NodeId, WorkloadName};
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -221,7 +222,8 @@ pub fn event_line(event: &Event, names: &Names, colour: bool) -> String {
     let time = paint(colour, Paint::Dim, &output::time_of_day(event.at_ms));
     let kind = paint(colour, kind_paint(event.kind), &format!("{:<22}", event.kind));
     // Not twice, where the text says it already.
-    let unsaid = event.workload.as_ref().filter(|name| !event.text.contains(name.as_str()));
+    let unsaid =
+        event.workload.as_ref().map(SharedName::display_owner).filter(|name| !event.text.contains(name));
     let workload = unsaid.map(|name| match event.slot {
         Some(slot) => format!("{name}[{slot}] "),
         None => format!("{name} "),

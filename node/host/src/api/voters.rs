@@ -203,7 +203,7 @@ impl fmt::Display for Obstacle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.pad(match self {
             Self::NoSpareNode => "there is no spare node",
-            Self::WaitingForVoter => "the delay before an unreachable voter is replaced has not passed",
+            Self::WaitingForVoter => "the automatic replacement is not due yet",
             Self::Maintenance => "a voter is drained with its data kept in place",
             Self::VotersTooOld => "its voters run a release without automatic replacement",
             Self::NoQuorum => "choosing new voters needs a majority of the current ones",
@@ -275,7 +275,11 @@ fn found<T>(response: Result<T, ClientError>) -> Result<Option<T>, ClientError> 
 impl From<durability::GroupReport> for GroupView {
     fn from(report: durability::GroupReport) -> Self {
         let is_shared = SharedName::of_owner(&report.workload).is_some();
-        let voters = |voters: Vec<durability::VoterReport>| voters.into_iter().map(VoterView::from).collect();
+        let voters = |voters: Vec<durability::VoterReport>| {
+            let mut voters: Vec<VoterView> = voters.into_iter().map(VoterView::from).collect();
+            voters.sort_by(|a, b| a.name.cmp(&b.name));
+            voters
+        };
         let stores = report.stores.into_iter().map(|store| UsageView {
             name: store.name,
             container: store.is_container,

@@ -132,7 +132,7 @@ pub(crate) fn advice(group: &GroupView, obstacle: Obstacle) -> String {
     let start_or = start.as_ref().map(|start| format!("{start}, or ")).unwrap_or_default();
     match obstacle {
         Obstacle::NoSpareNode => {
-            let nodes = if group.voters.len() == 1 { "until there are three" } else { "as a replacement" };
+            let nodes = if group.voters.len() == 1 { "until there are three" } else { "to have a spare one" };
             let zone = if group.kind == GroupKind::Exclusive { " to the voters' zone" } else { "" };
             format!(
                 "{start_or}add nodes{zone} {nodes}: `orbweave ticket create` here, then `orbweave join TICKET -d` there"
@@ -140,7 +140,7 @@ pub(crate) fn advice(group: &GroupView, obstacle: Obstacle) -> String {
         }
         Obstacle::WaitingForVoter => {
             format!(
-                "{start_or}wait for the automatic replacement, or replace it now: orbweave voters {name} --replace"
+                "{start_or}wait: a spare node takes over after the delay, or immediately with: orbweave voters {name} --replace"
             )
         }
         Obstacle::Maintenance => {

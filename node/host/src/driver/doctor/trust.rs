@@ -64,7 +64,7 @@ pub fn secrets(all: &[SecretCopies]) -> Vec<Finding> {
     });
     let missing = names(|secret| (1..secret.wanted).contains(&secret.copies)).map(|names| {
         let what = format!("a copy of the secret {names} is missing");
-        Finding::warning("secret-copies", what, "wait: the mesh copies it to another node")
+        Finding::warning("secret-copies", what, "wait for the mesh to copy it; if it was set on a node of an older release, upgrade that node or set it again here")
     });
     let revoked = names(|secret| secret.revoked.is_some()).map(|names| {
         let what =
