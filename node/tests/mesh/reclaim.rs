@@ -117,9 +117,16 @@ async fn disk_usage_returns_to_the_live_data_after_deploys_jobs_and_a_deleted_st
     // A running node collects old versions and a deleted store. The jobs have not expired.
     node.run(&["delete", "deleted", "--data"]).await.ok();
     let stored = kept_keys * VALUE_BYTES;
-    until("the deletion of old versions and the compaction", secs(180), async || {
-        let has_old_version = (0..versions - 2).any(|number| blob_file(node, &version(number)).exists());
-        (!has_old_version && disk_usage(&node.dir.database()) <= stored * 11 / 10 + 24 * MIB).then_some(())
+    // The previous revision is the last one that completed its rollout, so it may be any version.
+    let mut live: Vec<Vec<u8>> = (0..versions).map(version).collect();
+    until("the deletion of old versions", secs(60), async || {
+        live.retain(|bytes| blob_file(node, bytes).exists());
+        (live.len() <= 2).then_some(())
+    })
+    .await;
+    assert!(live.len() == 2 && live[1] == version(versions - 1));
+    until("the compaction", secs(180), async || {
+        (disk_usage(&node.dir.database()) <= stored * 11 / 10 + 24 * MIB).then_some(())
     })
     .await;
     assert_eq!(node.run(&["job", "logs", "job-0"]).await.ok().len() as u64, MIB);
@@ -128,7 +135,7 @@ async fn disk_usage_returns_to_the_live_data_after_deploys_jobs_and_a_deleted_st
     let node = &mut mesh.nodes[0];
     node.kill();
     up_at(node, &faketime, "+2d").await;
-    let live = [version(versions - 1), version(versions - 2), component_bytes("keep-value")];
+    live.push(component_bytes("keep-value"));
     let live_files: BTreeSet<PathBuf> = live.iter().map(|bytes| blob_file(node, bytes)).collect();
     until("the deletion of expired jobs", secs(60), async || {
         (files_in(&node.dir.blobs().join("data"), "data") == live_files).then_some(())

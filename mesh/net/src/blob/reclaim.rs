@@ -90,6 +90,9 @@ impl BlobStore {
         tracing::warn!(%error, "blob {} is damaged on disk; deleting it to fetch it again", hash.short());
         let last_uses = Arc::clone(&self.last_uses).lock_owned().await;
         let stored = self.list().await?;
+        if !stored.contains(&hash) {
+            return Ok(false);
+        }
         self.delete(&BTreeSet::from([hash]), &stored, last_uses).await?;
         self.integrity.findings().discarded.insert(hash, size);
         Ok(false)
@@ -140,7 +143,7 @@ impl BlobStore {
             .retain(|hash, used| now - *used < grace || (stored.contains(hash) && !expired.contains(hash)));
         self.integrity.findings().discarded.retain(|hash, _| live.contains(hash));
 
-        let known: BTreeSet<Hash> = stored.iter().chain(last_uses.keys()).copied().collect();
+        let known: BTreeSet<Hash> = stored.iter().chain(live).chain(last_uses.keys()).copied().collect();
         let directory = self.options.path.data_path.clone();
         let orphans = tokio::task::spawn_blocking(move || remove_orphans(&directory, &known, grace));
         orphans.await.map_err(|e| e.to_string())?;
@@ -152,7 +155,10 @@ impl BlobStore {
 
     async fn list(&self) -> Result<BTreeSet<Hash>, String> {
         self.store.revive().await?;
-        let hashes = self.store.now().blobs().list().hashes().await.map_err(|e| e.to_string())?;
+        let store = self.store.now();
+        let hashes = store.blobs().list().hashes().await.map_err(|e| e.to_string())?;
+        // A store that fails meanwhile, as on a full disk, returns an empty list and no error.
+        store.blobs().status(native(Hash([0; 32]))).await.map_err(|e| e.to_string())?;
         Ok(hashes.into_iter().map(|hash| Hash(*hash.as_bytes())).collect())
     }
 

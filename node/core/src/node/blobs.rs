@@ -21,21 +21,22 @@ impl Node {
         // The agent assumes that these stay once they are fetched.
         let mut live = self.catalogue.components();
         for desired in self.catalogue.workloads().values().filter(|desired| !desired.spec.deleted) {
-            live.extend(self.refused_components(desired));
+            live.extend(self.refused_components(desired).into_iter().map(|(hash, _)| hash));
         }
         live.extend(self.jobs.blobs());
         live.extend(self.worker.blobs(&self.ctx));
         live
     }
 
-    /// The components of releases that are expired or revoked. An operator can sign them again.
-    fn refused_components(&self, desired: &Desired) -> Vec<Hash> {
-        let current = desired.release.is_err().then_some(&desired.spec.release[..]);
+    /// The components and sizes of releases that are expired or revoked. An operator can sign them again.
+    fn refused_components(&self, desired: &Desired) -> Vec<(Hash, u64)> {
+        let before_stop = desired.release.is_err().then(|| desired.spec.before_stop());
+        let current = before_stop.as_ref().map(|spec| &spec.as_ref().unwrap_or(&*desired.spec).release[..]);
         let is_refused = desired.previous.as_ref().is_some_and(|previous| previous.release.is_err());
         let previous = desired.spec.rollout.as_ref().and_then(|rollout| rollout.previous.as_ref());
         let previous = previous.filter(|_| is_refused).map(|previous| &previous.release[..]);
-        let read = |release: &[u8]| Some(Release::read(release, &*self.ctx.check).ok()?.blake3);
-        current.into_iter().chain(previous).filter_map(read).collect()
+        let read = |release: &[u8]| Release::read(release, &*self.ctx.check).ok();
+        current.into_iter().chain(previous).filter_map(read).map(|read| (read.blake3, read.size)).collect()
     }
 
     /// The components that this node stores for its zone, with their sizes. They outlive the node that received the
@@ -52,8 +53,13 @@ impl Node {
             !desired.spec.deleted
                 && rank::is_placer(me, name.as_str(), RANKING_SLOT, alive, COPIES, is_eligible)
         });
-        let statements = workloads.flat_map(|(_, desired)| desired.releases()).map(Release::statement);
-        statements.map(|statement| (statement.blake3, statement.size)).collect()
+        let mut spares = BTreeMap::new();
+        for (_, desired) in workloads {
+            let accepted = desired.releases().map(Release::statement);
+            spares.extend(accepted.map(|statement| (statement.blake3, statement.size)));
+            spares.extend(self.refused_components(desired));
+        }
+        spares
     }
 
     /// The linked members of this zone, from which a spare component can be fetched.
