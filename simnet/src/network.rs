@@ -87,7 +87,12 @@ impl Cluster {
 
     pub(crate) fn send_letter(&mut self, from: usize, to: NodeId, bytes: Vec<u8>) {
         let Some(to) = self.linked_to(from, &to) else { return };
-        let of_guests = matches!(Letter::decode(&bytes), Ok(Letter::Custody(_) | Letter::Registers(_)));
+        let of_guests = match Letter::decode(&bytes) {
+            Ok(Letter::Custody(_) | Letter::Registers(_)) => true,
+            // Several counters on a few hosts exceed the limit for a node's own traffic.
+            Ok(Letter::Vault(_)) => self.data.is_some(),
+            _ => false,
+        };
         self.send_for_guests(of_guests, from, to, Care::Ordered, Packet::Letter(bytes));
     }
 

@@ -1,7 +1,8 @@
 //! Copies of stored data, judged by the hosts' disks in runs with a `[data]` table.
 //!
 //! When a voter's record that it has joined a set becomes durable, its disk holds every key and object that an
-//! earlier set acknowledged. In the end all voters are alive, and there are three if enough hosts exist.
+//! earlier set acknowledged. In the end all voters are alive and hold all of it, and there are three if enough
+//! hosts exist.
 
 use super::{Checker, Observed};
 use crate::cluster::Cluster;
@@ -131,13 +132,14 @@ impl Cluster {
 pub(crate) fn has_all_copies(cluster: &Cluster) -> Result<(), String> {
     let Some(data) = &cluster.data else { return Ok(()) };
     for workload in cluster.data_workloads() {
-        let voters = cluster.settled_voters(workload)?;
-        let voters: Vec<&Host> = voters.into_iter().map(|i| &cluster.hosts[i]).collect();
+        let newest = cluster.newest_voters(workload);
+        let is_voter = |host: &&Host| newest.is_some_and(|voters| voters.lenders().contains(&host.id));
+        let voters: Vec<&Host> = cluster.hosts.iter().filter(is_voter).collect();
         let is_open = |host: &Host| host.up().is_some_and(|node| node.service(host.id) == Service::Open);
         if let Some(absent) = voters.iter().find(|host| !is_open(host)) {
             return Err(format!("{} is stopped or drained, and still a voter of {workload}", absent.name));
         }
-        let newest = cluster.newest_voters(workload);
+        cluster.settled_voters(workload)?;
         let is_behind = |(_, host): &(usize, &Host)| {
             host.up().is_some_and(|node| node.current_voters(workload) != newest)
         };
@@ -153,34 +155,29 @@ pub(crate) fn has_all_copies(cluster: &Cluster) -> Result<(), String> {
         }
         if let Some(written) = written {
             data.is_audited()?;
-            holds_all(&voters, (workload, newest.map(Exclusive::change).unwrap_or_default()), written)?;
+            for voter in voters {
+                holds_all(voter, workload, written)
+                    .map_err(|why| format!("{} {why} of {workload}", voter.name))?;
+            }
         }
     }
     Ok(())
 }
 
-/// Each voter has the bytes of all objects and the keys of earlier sets. A majority has each key of this set.
-fn holds_all(
-    voters: &[&Host],
-    (workload, set): (&WorkloadName, Change),
-    written: &Written,
-) -> Result<(), String> {
-    let once = written.acknowledged.keys().filter_map(|item| match item {
-        Item::Object(upload) => Some((item, upload)),
-        _ => None,
-    });
-    for (item, upload) in once.chain(&written.last_uploads) {
-        if let Some(host) = voters.iter().find(|host| !host.disk.has_object(workload, *upload)) {
-            return Err(format!("{} lacks the bytes of {} of {workload}", host.name, item.name()));
-        }
-    }
-    let disks: Vec<_> = voters.iter().map(|host| registers(host, workload)).collect();
-    for (item, of) in &written.acknowledged {
-        let key = (item.store(), item.name());
-        let copies = disks.iter().filter(|disk| disk.contains(&key)).count();
-        if copies < if *of < set.number() { voters.len() } else { voters.len() / 2 + 1 } {
-            return Err(format!("only {copies} voters have the key {} of {workload}", item.name()));
-        }
-    }
-    Ok(())
+/// The running voters that lack something after the audit.
+pub(crate) fn lagging_voters(cluster: &Cluster) -> impl Iterator<Item = usize> {
+    let stores = cluster.data.iter().filter(|data| data.is_audited().is_ok()).flat_map(|data| &data.stores);
+    stores.flat_map(|(workload, written)| {
+        let voters = cluster.settled_voters(workload).unwrap_or_default().into_iter();
+        voters.filter(|i| {
+            cluster.hosts[*i].is_up() && holds_all(&cluster.hosts[*i], workload, written).is_err()
+        })
+    })
+}
+
+/// Whether a host's disk has everything that was written once, and the last version of each reused object.
+fn holds_all(host: &Host, workload: &WorkloadName, written: &Written) -> Result<(), String> {
+    holds(host, workload, written.acknowledged.keys().copied())?;
+    let missing = written.last_uploads.iter().find(|(_, upload)| !host.disk.has_object(workload, **upload));
+    missing.map_or(Ok(()), |(item, _)| Err(format!("lacks the bytes of {}", item.name())))
 }

@@ -9,6 +9,8 @@
 //! - an operator deleted the workload, scaled it below the slot, or asked for labels that
 //!   the host lacks; or the release is trusted no more;
 //! - there is a replica on each node, and this host has another, or is drained;
+//! - the work is exclusive and should be elsewhere, and another live node has claimed the slot: that one cannot
+//!   start before this one stops;
 //! - a claim on that very slot, signed by its holder and on this host's disk, is said to
 //!   run and comes before its own: its own should be elsewhere and that one not, or by the
 //!   workload's rule; and its holder is not held for dead;
@@ -139,6 +141,13 @@ fn has_reason(
         if has_another || cluster.service_at(host, known, me, &authority) == Service::Drained {
             return true;
         }
+    }
+    let waits = |(holder, claim): &(NodeId, Claim)| {
+        let counts = cluster.hosts[host].node.as_ref().is_some_and(|node| node.counts(*holder));
+        *holder != me && counts && claim.at(slot).is_some_and(|range| range.phase != Phase::Draining)
+    };
+    if yields && spec.exclusive.is_some() && cluster.rivals_at(host, Known::Heard, name).iter().any(waits) {
+        return true;
     }
     let wins = |(holder, claim): &(NodeId, Claim)| {
         let running = claim.at(slot).filter(|range| range.phase == Phase::Running);

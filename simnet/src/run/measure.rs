@@ -301,6 +301,11 @@ impl Checker for Watch {
                     }
                 }
             }
+            Observed::Durable { records, .. } => {
+                if let Some(told) = &mut measured.told {
+                    records.iter().for_each(|record| super::voters::describe(told, cluster, host, record));
+                }
+            }
             Observed::Leaving => {
                 measured.leaving.insert(host);
             }

@@ -23,6 +23,7 @@ mod report;
 mod reunion;
 mod sky;
 mod stopwatch;
+mod voters;
 
 pub use crate::deciding::WallClock;
 pub use filling::Filled;
@@ -359,6 +360,7 @@ impl Stage {
                     well_since = None;
                     if now >= insist_at {
                         self.insist();
+                        self.restart_lagging_voter();
                         insist_at = now + INSIST_EVERY;
                     }
                 }

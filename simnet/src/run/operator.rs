@@ -1,6 +1,7 @@
 //! The operator of a `[data]` table: deploys, drains and wipes machines, and loses them.
 
 use super::Stage;
+use crate::check;
 use crate::data::{CONTAINER, STORE};
 use crate::disk::Disk;
 use crate::schedule::{DataAction, DataKind, ServiceLine};
@@ -45,6 +46,18 @@ impl Stage {
     pub(super) fn heal_data(&mut self) {
         self.pending.retain(|action| matches!(action, DataAction::Retire { .. } | DataAction::Deploy { .. }));
         self.cluster.data.iter_mut().for_each(|data| data.begin_audit());
+    }
+
+    /// A write that a voter missed without any outage reaches it within an hour, or when it restarts. To save
+    /// that hour, a voter that still lacks keys after the audit is restarted, once.
+    pub(super) fn restart_lagging_voter(&mut self) {
+        let lagging = check::lagging_voters(&self.cluster).find(|i| !self.ledger.restarted.contains(i));
+        if let Some(i) = lagging {
+            self.ledger.restarted.insert(i);
+            self.cluster.data.iter_mut().for_each(|data| data.count("restarts-to-catch-up"));
+            self.cluster.kill(i);
+            self.start(i);
+        }
     }
 
     /// Whether the operator is done.

@@ -132,7 +132,7 @@ fn nobody_follows_voters_most_of_whom_are_lost() {
     let id = cluster.submit(5, "till", &spec);
     cluster.run(secs(2));
     let said = cluster.hosts[5].replies[&id].clone().unwrap_err();
-    assert!(said.contains("does not see most of the voters"), "{said}");
+    assert!(said.contains("does not see a majority of the voters"), "{said}");
     // So nothing is lost once they are back.
     [0, 1].into_iter().for_each(|i| cluster.start(i));
     cluster.expect(secs(60), |c| check::placed(c, "till", 1));

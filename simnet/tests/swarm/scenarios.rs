@@ -21,6 +21,9 @@ const LONG: &[&str] = &[
     "steady-10000.toml",
     "wan-300-failover.toml",
     "wan-300-quiet.toml",
+    // `tests/sim/zones.rs` covers these two with fewer nodes.
+    "zone-gateways-lost.toml",
+    "zone-lost.toml",
 ];
 
 fn folder() -> PathBuf {

@@ -13,7 +13,7 @@ use std::time::Duration;
 const LAYOUTS: [&[u32]; 10] =
     [&[3], &[3], &[4], &[5], &[6], &[1, 1, 1], &[2, 1, 1], &[2, 2], &[2, 2, 2], &[3, 2, 1]];
 /// The range of the mean time between two actions of the operator.
-const ACTION_EVERY_MS: (u64, u64) = (15_000, 60_000);
+const ACTION_EVERY_MS: (u64, u64) = (10_000, 40_000);
 /// A machine and its replacement overlap, or are both absent, for at most this time.
 const OVERLAP_MS: u64 = 30_000;
 /// Faults still hit a machine for this time after its removal was requested.
