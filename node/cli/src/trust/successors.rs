@@ -175,8 +175,16 @@ impl<'a> Signers<'a> {
             return Err(Failure::new(format!("its generation {} is implausibly high", known.generation)));
         }
         let generation = known.generation.saturating_add(1);
+        // The revision before an unfinished or failed rollout is still needed. Any other must not run again.
+        let state = describe(self.client, name).await?.and_then(|d| d.rollout).map(|rollout| rollout.state);
+        let needs_previous =
+            dependent.is_stopped || state.is_some_and(|state| state != RolloutState::Complete);
         if action != Action::Resign {
-            return Ok(WorkloadSpec { generation, ..known.stopped_by(self.revoked) });
+            let mut spec = WorkloadSpec { generation, ..known.stopped_by(self.revoked) };
+            if let Some(rollout) = spec.rollout.as_mut().filter(|_| needs_previous) {
+                rollout.previous = known.rollout.and_then(|rollout| rollout.previous);
+            }
+            return Ok(spec);
         }
         let mut spec = match known.before_stop() {
             None if dependent.is_stopped => {
@@ -186,11 +194,8 @@ impl<'a> Signers<'a> {
         };
         if let (true, Some(publisher)) = (dependent.as_publisher, &self.publisher) {
             spec.release = self.sign_again(&spec.release, publisher)?;
-            let state =
-                describe(self.client, name).await?.and_then(|d| d.rollout).map(|rollout| rollout.state);
             if let Some(rollout) = &mut spec.rollout {
-                // The revision before a complete rollout must not run again.
-                rollout.previous.take_if(|_| matches!(state, None | Some(RolloutState::Complete)));
+                rollout.previous.take_if(|_| !needs_previous);
                 rollout.proven = None;
                 if let Some(previous) = &mut rollout.previous {
                     previous.release = self.sign_again(&previous.release, publisher)?;

@@ -68,30 +68,37 @@ impl Node {
             return Ok(None);
         }
         self.may_take_name(name, spec)?;
-        if spec.stopping_key().is_some() {
-            return Ok(None);
-        }
         let known = self.catalogue.workloads().get(name);
-        if let Some(known) =
-            known.filter(|known| known.revoked.is_some() && known.spec.release == spec.release)
-        {
-            return known.release.clone().map(Some).map_err(|why| format!("{name} is {why}"));
-        }
         let stopped = known.and_then(|known| known.spec.before_stop());
         let is_deployed = |release: &[u8]| {
             known.is_some_and(|known| known.spec.release == release)
                 || stopped.as_ref().is_some_and(|stopped| stopped.release == release)
         };
+        let previous_of =
+            |spec: &WorkloadSpec| Some(spec.rollout.as_ref()?.previous.as_ref()?.release.clone());
         let (authority, now, check) = (&self.authority, self.ctx.wall(), &*self.ctx.check);
         // Otherwise an expired release could be deployed as the target of a rollback.
-        if let Some(previous) = spec.rollout.as_ref().and_then(|rollout| rollout.previous.as_ref())
-            && !is_deployed(&previous.release)
-            && known.is_none_or(|known| known.releases().all(|release| release.bytes() != previous.release))
-            && Release::verify_for_resume(&previous.release, authority, &RollbackGuard::new(), now, check)
-                .is_ok()
+        if let Some(previous) = previous_of(spec)
+            && !is_deployed(&previous)
+            && known.and_then(|known| previous_of(&known.spec)).as_ref() != Some(&previous)
+            && Release::verify_for_resume(&previous, authority, &RollbackGuard::new(), now, check).is_ok()
         {
-            Release::verify(&previous.release, authority, &RollbackGuard::new(), now, check)
+            Release::verify(&previous, authority, &RollbackGuard::new(), now, check)
                 .map_err(|e| format!("the previous revision: {e}"))?;
+        }
+        if spec.stopping_key().is_some() {
+            // The release in a stop marker counts as deployed from then on.
+            return match spec.before_stop() {
+                Some(before) if !is_deployed(&before.release) => {
+                    Err(format!("{name} cannot be stopped with a release that is not deployed: try again"))
+                }
+                _ => Ok(None),
+            };
+        }
+        if let Some(known) =
+            known.filter(|known| known.revoked.is_some() && known.spec.release == spec.release)
+        {
+            return known.release.clone().map(Some).map_err(|why| format!("{name} is {why}"));
         }
         let verify = if is_deployed(&spec.release) { Release::verify_for_resume } else { Release::verify };
         verify(&spec.release, authority, self.catalogue.guard(), now, check)

@@ -5,11 +5,12 @@ use super::{pause, review};
 use crate::api::secret::{SecretCopies, SecretRisk};
 use crate::driver::NodeHandle;
 use futures::future::{BoxFuture, join_all};
+use futures::stream::FuturesUnordered;
 use futures::{StreamExt, stream};
 use orbweave_core::Node;
 use orbweave_core::cordon::Service;
 use orbweave_core::secrets::copies::{Census, Control, Extent, Inventory, SealedCopy};
-use orbweave_core::zone::ZoneReport;
+use orbweave_core::zone::{ZoneReport, ZoneState};
 use orbweave_ingress::frame;
 use orbweave_model::{Hash, NodeId, wire};
 use orbweave_net::StreamKind;
@@ -68,7 +69,8 @@ async fn situation(handle: &NodeHandle) -> Option<Situation> {
     let read = move |node: &Node| {
         let zones = node.zones();
         let peers = Some(queried(node, &zones, &linked)).filter(|peers| peers.contains(&node.id()));
-        let remote = zones.iter().filter(|zone| !zone.own && peers.is_some());
+        let remote =
+            zones.iter().filter(|zone| !zone.own && zone.state != ZoneState::Lost && peers.is_some());
         let reachable =
             |zone: &ZoneReport| zone.gateways.iter().copied().filter(|g| linked.contains(g)).collect();
         Situation {
@@ -195,11 +197,13 @@ async fn query(handle: &NodeHandle, peer: NodeId, zone: &str, extent: Extent) ->
     }
 }
 
-/// Queries gateways in turn, until one reports for its whole extent.
+/// Queries gateways concurrently, since the link to a dead one stays up. One report of the whole extent suffices.
 async fn query_any(handle: &NodeHandle, gateways: Vec<NodeId>, zone: &str, extent: Extent) -> Vec<Inventory> {
     let mut found = Vec::new();
-    for gateway in gateways {
-        found.extend(query(handle, gateway, zone, extent).await);
+    let mut queries: FuturesUnordered<_> =
+        gateways.into_iter().map(|gateway| query(handle, gateway, zone, extent)).collect();
+    while let Some(inventories) = queries.next().await {
+        found.extend(inventories);
         if found.iter().any(|inventory| !inventory.is_assumed) {
             break;
         }
@@ -222,7 +226,8 @@ async fn inventories(handle: &NodeHandle, extent: Extent, is_first: bool) -> Opt
         queries.push(Box::pin(query(handle, peer, &own.zone, Extent::Node)));
     }
     let mut is_any_unlinked = false;
-    for zone in zones.iter().filter(|zone| !zone.own && extent == Extent::Mesh) {
+    let remote = zones.iter().filter(|zone| !zone.own && zone.state != ZoneState::Lost);
+    for zone in remote.filter(|_| extent == Extent::Mesh) {
         let gateways: Vec<NodeId> =
             zone.gateways.iter().copied().filter(|g| handle.net().is_up(*g)).collect();
         is_any_unlinked |= gateways.is_empty();
