@@ -15,6 +15,8 @@ use tokio::time::Instant;
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// A blocker that needs the operator fails the command after this time. A node that has just joined may clear it.
 const STUCK_TIMEOUT: Duration = Duration::from_secs(5);
+/// The time for the mesh to use a node that has just joined.
+const SPARE_TIMEOUT: Duration = Duration::from_secs(15);
 /// Replicas, and blockers, that an error lists.
 const LISTED_MAX: usize = 20;
 
@@ -31,7 +33,12 @@ pub async fn until_safe(client: &Client, node: &NodeView, timeout: Duration) -> 
             None => of_older_node(client, node).await?,
         };
         if view.blockers.is_empty() && !replicas.is_empty() {
-            view.blockers.push(Blocker::pending(format!("{name} still holds {} replicas", replicas.len())));
+            view.blockers.push(Blocker::replicas(name, replicas.len()));
+        }
+        if view.may_improve && started.elapsed() < SPARE_TIMEOUT.min(timeout / 2) {
+            view.blockers.push(Blocker::pending(
+                "waiting for other nodes to take over the remaining copies".to_owned(),
+            ));
         }
         let Some(first) = view.blockers.first() else {
             drop(progress);
@@ -83,7 +90,7 @@ async fn not_safe(
         }
         None => "the drain continues: add capacity for the replicas, and run this command again",
     };
-    Ok(Failure::new(text).fix(format!("{fix}. To cancel the drain: orbweave uncordon {name}")))
+    Ok(Failure::new(text).fix(format!("{fix}. To cancel the drain: `orbweave uncordon {name}`")))
 }
 
 /// The response of a route, or None if the node is too old to have it.
@@ -126,7 +133,8 @@ async fn of_older_node(client: &Client, node: &NodeView) -> Result<DrainView, Fa
         if node.this { optional(client, "/v1/messages").await? } else { None };
     let messages: u64 = queues.iter().flatten().map(|queue| queue.messages).sum();
     if messages > 0 {
-        view.blockers.push(Blocker::pending(format!("{messages} messages still wait on the disk of {name}")));
+        view.blockers
+            .push(Blocker::pending(format!("messages still wait on the disk of {name}: {messages}")));
     }
     view.notes.push(format!(
         "the node that was queried is too old to check secrets, jobs and other nodes' messages: keep the disk of {name}"

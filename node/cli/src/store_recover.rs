@@ -1,9 +1,11 @@
 //! `store recover`: restarts the voters from one surviving copy.
 
+use super::cordon::nodes_of_all_zones;
 use super::deploy::{options_of, spec_of, submit_with};
 use super::failure::Failure;
 use super::naming::no_workload;
 use super::progress::Progress;
+use super::voters::as_voter;
 use super::wait::unless_interrupted;
 use super::{output, release};
 use clap::Args;
@@ -46,7 +48,8 @@ pub(crate) async fn run(client: &Client, dir: &StateDir, args: RecoverArgs) -> R
     let name = &args.name;
     let operator = release::operator_key(dir, args.operator_key.as_deref())?;
     let group = without_quorum(client, name).await?;
-    let survivor = survivor(&group, args.from.as_deref())?;
+    let previous = live_previous_voters(client, &group).await?;
+    let survivor = survivor(&group, &previous, args.from.as_deref())?;
     output::warn(&warning(&group, survivor));
     if !args.yes {
         confirm(&group.name)?;
@@ -92,9 +95,29 @@ async fn without_quorum(client: &Client, name: &WorkloadName) -> Result<GroupVie
     Ok(group)
 }
 
-fn survivor<'a>(group: &'a GroupView, from: Option<&str>) -> Result<&'a VoterView, Failure> {
-    let ready: Vec<&VoterView> =
+/// The live nodes that the last change of voters removed. They still have the data if their successors were lost
+/// before they had copied it.
+async fn live_previous_voters(client: &Client, group: &GroupView) -> Result<Vec<VoterView>, Failure> {
+    let exclusive = spec_of(client, &group.workload).await?.and_then(|spec| spec.exclusive);
+    let stores = options_of(client, &group.workload).await?.stores;
+    let Some(voters) = exclusive.or(stores.map(|stores| stores.voters)) else { return Ok(Vec::new()) };
+    let nodes = nodes_of_all_zones(client).await?;
+    let removed = voters.voters.iter().filter(|node| !voters.lenders().contains(node));
+    Ok(removed.map(|node| as_voter(*node, &nodes)).filter(|voter| voter.state == VoterState::Ready).collect())
+}
+
+/// A ready voter, or if there is none, a previous voter that `from` names.
+fn survivor<'a>(
+    group: &'a GroupView,
+    previous: &'a [VoterView],
+    from: Option<&str>,
+) -> Result<&'a VoterView, Failure> {
+    let mut ready: Vec<&VoterView> =
         group.voters.iter().filter(|voter| voter.state == VoterState::Ready).collect();
+    let only_previous = ready.is_empty() && !previous.is_empty();
+    if only_previous {
+        ready.extend(previous);
+    }
     let names = ready.iter().map(|voter| &*voter.name).collect::<Vec<_>>().join(", ");
     let is_named = |voter: &&VoterView| {
         from.is_none_or(|from| {
@@ -103,6 +126,11 @@ fn survivor<'a>(group: &'a GroupView, from: Option<&str>) -> Result<&'a VoterVie
     };
     let (shown, matching) = (&group.name, ready.iter().copied().filter(is_named).collect::<Vec<_>>());
     match (&matching[..], from) {
+        (_, None) if only_previous => Err(Failure::new(format!(
+            "no current voter of {shown} with a complete copy is reachable, but previous voters are: {names}"
+        ))
+        .fix("start a current voter if you can. If they were lost before they had copied the data, name a previous \
+              voter with --from")),
         ([survivor], _) => Ok(survivor),
         _ if ready.is_empty() => Err(Failure::new(format!("no voter of {shown} with a complete copy is reachable"))
             .fix(format!(
@@ -119,13 +147,20 @@ fn survivor<'a>(group: &'a GroupView, from: Option<&str>) -> Result<&'a VoterVie
 fn warning(group: &GroupView, survivor: &VoterView) -> String {
     let others = group.voters.iter().filter(|voter| voter.id != survivor.id);
     let others = others.map(|voter| &*voter.name).collect::<Vec<_>>().join(", ");
+    let is_previous = group.voters.iter().all(|voter| voter.id != survivor.id);
     let (shown, survivor) = (&group.name, &survivor.name);
+    let emptied = match is_previous {
+        true => format!(
+            "\n  {survivor} was replaced as a voter. If that change was completed, its copy is empty."
+        ),
+        false => String::new(),
+    };
     let split = match group.kind {
         GroupKind::Exclusive => "the work would run twice",
         GroupKind::Stores | GroupKind::Shared => "they would accept writes that are discarded later",
     };
     format!(
-        "this makes the copy on {survivor} the only copy of {shown}.\n  \
+        "this makes the copy on {survivor} the only copy of {shown}.{emptied}\n  \
          Acknowledged writes that {survivor} missed are lost, even if the other voters ({others}) return.\n  \
          Continue only if they are gone for good, and not merely cut off from this node.\n  \
          Never start their disks where they cannot reach this mesh: {split}."

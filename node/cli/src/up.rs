@@ -265,7 +265,7 @@ pub(crate) fn can_start_with(
         listen_tcp(admin).map_err(refused(admin))?;
     }
     if !anew && dir.has(&dir.database())? {
-        Storage::open(&dir.database()).map_err(|error| remedy::of_store(dir, &error))?;
+        Storage::open_without_entries(&dir.database()).map_err(|error| remedy::of_store(dir, &error))?;
     }
     Ok(())
 }

@@ -200,7 +200,7 @@ fn is_live(voter: &VoterView) -> bool {
 }
 
 /// A voter as far as the list of nodes describes it.
-fn as_voter(id: NodeId, nodes: &[NodeView]) -> VoterView {
+pub fn as_voter(id: NodeId, nodes: &[NodeView]) -> VoterView {
     let node = nodes.iter().find(|node| node.id == id);
     let is_alive = node.is_some_and(|node| node.state == NodeState::Alive);
     VoterView {

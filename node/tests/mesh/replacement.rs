@@ -62,8 +62,15 @@ async fn assert_secrets(node: &Node, secrets: &[(&str, &str)]) {
     }
 }
 
-fn assert_no_failed_write(during: &str, writes: &[&Writes]) {
-    for (failures, longest) in writes.iter().map(|writes| writes.take_statistics()) {
+async fn reset_statistics(writes: &[Writes]) {
+    for writes in writes {
+        writes.take_statistics().await;
+    }
+}
+
+async fn assert_no_failed_write(during: &str, writes: &[Writes]) {
+    for writes in writes {
+        let (failures, longest) = writes.take_statistics().await;
         println!("the longest write during {during} took {longest:?}");
         assert!(failures.is_empty(), "during {during}: {failures:?}");
     }
@@ -86,7 +93,7 @@ async fn one_copy_grows_to_three_and_survives_upgrades_replacements_and_a_revoca
     let started = Instant::now();
     let error = fleet.drain("a", &[]).await.failed();
     assert!(started.elapsed() < secs(60), "waiting cannot help, so it fails before its timeout");
-    for expected in ["kept: a has the only reachable copy", "unused", "orbweave join"] {
+    for expected in ["kept: a has the only reachable copy", "secret unused: a has", "add a node"] {
         assert!(error.contains(expected), "{error}");
     }
     fleet["a"].run(&["uncordon", "a"]).await.ok();
@@ -124,9 +131,9 @@ async fn one_copy_grows_to_three_and_survives_upgrades_replacements_and_a_revoca
     assert!(drained.err.contains("It stays a voter: --keep-data"), "{}", drained.err);
     drained.ok();
     assert_eq!(fleet.three_copies("values").await, ["a", "b", "c"]);
-    writes.iter().for_each(|writes| drop(writes.take_statistics()));
+    reset_statistics(&writes).await;
     fleet.drain("a", &[]).await.ok();
-    assert_no_failed_write("a drain", &[&writes[0], &writes[1]]);
+    assert_no_failed_write("a drain", &writes).await;
     fleet.destroy("a");
     fleet.join("e", &[]).await;
     fleet.drain("b", &[]).await.ok();
@@ -138,6 +145,16 @@ async fn one_copy_grows_to_three_and_survives_upgrades_replacements_and_a_revoca
     for group in groups {
         assert_eq!(fleet.three_copies(group).await, ["d", "e", "f"]);
     }
+
+    // `--replace` does not wait for the delay.
+    fleet.join("g", &[]).await;
+    fleet.down("e").await;
+    until("e has left", CHANGE_TIMEOUT, async || {
+        (fleet.voters("values").await["group"]["copies"] == 2).then_some(())
+    })
+    .await;
+    fleet["d"].run(&["voters", "values", "--replace", "--wait"]).await.ok();
+    assert_eq!(fleet.three_copies("values").await, ["d", "f", "g"]);
     for writes in &writes {
         writes.assert_none_lost(&fleet["f"]).await;
     }
@@ -172,13 +189,13 @@ async fn named_voters_copy_first_a_dead_one_is_replaced_and_one_copy_can_be_reco
     assert!(error.contains("has a quorum"), "{error}");
 
     fleet.join("d", &flags).await;
-    writes.iter().for_each(|writes| drop(writes.take_statistics()));
+    reset_statistics(&writes).await;
     fleet["a"].run(&["voters", "values", "--to", "a,b,d"]).await.ok();
     assert!(!fleet.voters("values").await["before"].is_null(), "the change is visible while d copies");
     fleet["a"].run(&["voters", "objects", "--to", "a,b,d", "--wait"]).await.ok();
     assert!(fleet.voters("objects").await["before"].is_null());
     assert_eq!(fleet.three_copies("values").await, ["a", "b", "d"]);
-    assert_no_failed_write("a change of voters", &[&writes[0], &writes[1]]);
+    assert_no_failed_write("a change of voters", &writes).await;
 
     fleet.destroy("b");
     for group in ["values", "objects", "counter", "dropped"] {
@@ -259,8 +276,11 @@ async fn nothing_acknowledged_is_lost_when_every_machine_is_replaced_and_a_zone_
     fleet.any().deploy(&values("late")).await;
     put(fleet.any(), "late.mesh", "/key", b"late").await;
     for group in ["values", "objects", "late"] {
-        let voters = fleet.three_copies(group).await;
-        assert_eq!(voters.iter().map(|name| &name[..4]).collect::<BTreeSet<_>>().len(), 3, "{voters:?}");
+        until(&format!("a voter of {group} in each zone"), CHANGE_TIMEOUT, async || {
+            let voters = fleet.three_copies(group).await;
+            (voters.iter().map(|name| &name[..4]).collect::<BTreeSet<_>>().len() == 3).then_some(())
+        })
+        .await;
     }
 
     let east: Vec<String> =

@@ -184,29 +184,34 @@ async fn replacements(
     {
         return Ok(ids(&change.to));
     }
-    let own_zone = nodes.iter().find(|node| node.this).map(|node| &node.zone);
-    if !is_exclusive(voters) && voters.current.iter().all(|voter| voter.zone.as_ref() == own_zone) {
-        // Within its zone the node spreads voters by labels, so that no site has a majority.
-        let chosen: Vec<NodeId> = client.get(&format!("/v1/workloads/{name}/store-voters")).await?;
-        if chosen.len() >= voters.current.len().max(COPIES) {
-            return Ok(chosen);
-        }
+    let mut preferred: Vec<NodeId> = Vec::new();
+    if !is_exclusive(voters) {
+        // The node's own choice spreads voters by labels, so that no site has a majority.
+        preferred = client.get(&format!("/v1/workloads/{name}/store-voters?acrossZones=false")).await?;
     }
     let fits = |node: &&NodeView| may_vote(node) && fixed_zone(voters).is_none_or(|zone| zone == node.zone);
     let able: Vec<(NodeId, &str)> = nodes.iter().filter(fits).map(|node| (node.id, &*node.zone)).collect();
-    Ok(replaced(name, &ids(&voters.current), &able))
+    let zones: BTreeSet<&str> = voters.current.iter().filter_map(|voter| voter.zone.as_deref()).collect();
+    Ok(replaced(name, (&ids(&voters.current), zones.len() > 1), &able, &preferred))
 }
 
-/// Keeps the voters that are `able` and fills up to three or more, from unused zones first.
-fn replaced(name: &WorkloadName, voters: &[NodeId], able: &[(NodeId, &str)]) -> Vec<NodeId> {
+/// Keeps the voters that are `able` and fills up to three or more. A set that spans zones takes unused zones first,
+/// and any other its own zone. Then `preferred` nodes come first.
+fn replaced(
+    name: &WorkloadName,
+    (voters, spans_zones): (&[NodeId], bool),
+    able: &[(NodeId, &str)],
+    preferred: &[NodeId],
+) -> Vec<NodeId> {
     let zone_of = |node: &NodeId| able.iter().find(|(id, _)| id == node).map(|(_, zone)| *zone);
     let mut next: Vec<NodeId> = voters.iter().copied().filter(|voter| zone_of(voter).is_some()).collect();
     let spare = able.iter().map(|(id, _)| *id).filter(|node| !voters.contains(node));
     let mut spare = rank::placers(name.as_str(), 0, spare, able.len());
+    spare.sort_by_key(|node| !preferred.contains(node));
     while next.len() < voters.len().max(COPIES) && !spare.is_empty() {
-        let in_new_zone =
-            spare.iter().position(|node| next.iter().all(|kept| zone_of(kept) != zone_of(node)));
-        next.push(spare.remove(in_new_zone.unwrap_or(0)));
+        let fits = |node: &NodeId| next.iter().all(|kept| zone_of(kept) != zone_of(node)) == spans_zones;
+        let best = spare.iter().position(fits).unwrap_or(0);
+        next.push(spare.remove(best));
     }
     if next.len() < voters.len() {
         // Without a spare node the missing voter stays: it may come back.
@@ -237,8 +242,13 @@ mod tests {
         let voters = [node(1), node(2), node(3)];
         let mut able: Vec<_> = (4..20).map(|n| (node(n), "east")).collect();
         able.extend([(node(1), "east"), (node(2), "west"), (node(20), "north")]);
-        assert_eq!(replaced(&name, &voters, &able), [node(1), node(2), node(20)]);
-        assert_eq!(replaced(&name, &voters, &[(node(1), "east"), (node(2), "west")]), voters);
-        assert_eq!(replaced(&name, &[node(1)], &[(node(1), "east"), (node(2), "west")]), [node(1)]);
+        assert_eq!(replaced(&name, (&voters, true), &able, &[node(7)]), [node(1), node(2), node(20)]);
+        assert_eq!(
+            replaced(&name, (&voters, false), &able, &[node(20), node(7)]),
+            [node(1), node(2), node(7)]
+        );
+        let two = [(node(1), "east"), (node(2), "west")];
+        assert_eq!(replaced(&name, (&voters, true), &two, &[]), voters);
+        assert_eq!(replaced(&name, (&[node(1)], false), &two, &[]), [node(1)]);
     }
 }

@@ -10,6 +10,10 @@ pub struct DrainView {
     pub blockers: Vec<Blocker>,
     /// Consequences of stopping it that lose neither data nor a quorum.
     pub notes: Vec<String>,
+    /// A note may no longer apply in a few seconds: the voters may not know a new node yet, or a component is being
+    /// copied.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub may_improve: bool,
 }
 
 /// A reason not to stop a node.
@@ -27,6 +31,11 @@ impl Blocker {
     /// One that the mesh resolves by itself.
     pub fn pending(text: String) -> Self {
         Self { text, fix: None }
+    }
+
+    /// The replicas that a node still holds.
+    pub fn replicas(node: &str, count: usize) -> Self {
+        Self::pending(format!("{node} still holds {count} replica{}", if count == 1 { "" } else { "s" }))
     }
 }
 

@@ -181,7 +181,7 @@ fn said_of_itself(dir: &StateDir, mesh: MeshId, key: &SecretKey) -> Option<Vec<u
     if !dir.database().exists() {
         return None;
     }
-    let (_, restored) = Storage::open(&dir.database()).ok()?;
+    let (_, restored) = Storage::open_without_entries(&dir.database()).ok()?;
     let record = restored.records.iter().find_map(|bytes| {
         let own = Record::open_if(bytes, mesh, &Strict, |id, _| {
             id.kind == RecordKind::NODE && id.author == key.public()

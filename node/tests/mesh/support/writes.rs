@@ -107,12 +107,17 @@ impl Writes {
     pub async fn until_more(&self) {
         let count = || self.state.lock().unwrap().acknowledged.len();
         let before = count();
-        let what = format!("further writes to {:?}", self.service);
-        until(&what, CHANGE_TIMEOUT, async || (count() >= before + 2).then_some(())).await;
+        let started = Instant::now();
+        while count() < before + 2 {
+            let failure = self.state.lock().unwrap().failures.last().cloned();
+            assert!(started.elapsed() < CHANGE_TIMEOUT, "writes to {:?} fail: {failure:?}", self.service);
+            tokio::time::sleep(PACE / 4).await;
+        }
     }
 
-    /// The failed writes and the longest write since the last call.
-    pub fn take_statistics(&self) -> (Vec<String>, Duration) {
+    /// The failed writes and the longest write since the last call, including the one in progress.
+    pub async fn take_statistics(&self) -> (Vec<String>, Duration) {
+        self.until_more().await;
         let mut state = self.state.lock().unwrap();
         (std::mem::take(&mut state.failures), std::mem::take(&mut state.longest))
     }

@@ -17,7 +17,7 @@ use orbweave_core::job::outcome::JobReport;
 use orbweave_core::job::ticket::JobSpec;
 use orbweave_core::messages::Way;
 use orbweave_core::{Node, cordon};
-use orbweave_model::{NodeId, WorkloadName};
+use orbweave_model::{Hash, NodeId, WorkloadName};
 use orbweave_state::record::Record;
 use orbweave_trust::Strict;
 use std::collections::BTreeSet;
@@ -26,10 +26,13 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 /// The longest [`StopReport`].
-pub const REPORT_BYTES_MAX: usize = 16 * 1024;
-const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
-/// Jobs that a report names.
-const JOBS_MAX: usize = 64;
+pub const REPORT_BYTES_MAX: usize = 128 * 1024;
+/// The drained node first counts the copies of its secrets, which takes up to 2 s.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
+/// Components that a report lists.
+const COMPONENTS_MAX: usize = 1_024;
+/// Jobs, and secrets, that a report names.
+const NAMES_MAX: usize = 64;
 /// Other nodes that must confirm the drain record.
 const WITNESSES_MAX: usize = 32;
 
@@ -40,7 +43,8 @@ pub fn reading() -> Router<NodeHandle> {
         .route("/v1/nodes/{id}/drain", get(drain))
 }
 
-/// A node's response to a query about a drain. Only the drained node fills in more than `generation`.
+/// A node's response to a query about a drain. Only the drained node fills in more than `generation` and
+/// `components`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub struct StopReport {
@@ -60,6 +64,12 @@ pub struct StopReport {
     /// Finished jobs of which the same is true.
     #[n(5)]
     finished_jobs: Vec<WorkloadName>,
+    /// Its secrets that lack copies elsewhere: the name, the other copies, and whether waiting helps.
+    #[n(6)]
+    secrets: Vec<(String, u32, bool)>,
+    /// The components of workloads that it stores.
+    #[n(7)]
+    components: Vec<Hash>,
 }
 
 /// This node's report on the drain of `drained`.
@@ -81,11 +91,26 @@ pub async fn report(handle: &NodeHandle, drained: NodeId) -> Option<StopReport> 
         .await?;
     for (name, is_finished) in jobs.iter().filter_map(|job| depends_on_this_node(handle, job, &alive)) {
         let list = if is_finished { &mut report.finished_jobs } else { &mut report.running_jobs };
-        if list.len() < JOBS_MAX {
+        if list.len() < NAMES_MAX {
             list.push(name);
         }
     }
+    if drained == handle.id() {
+        report.secrets = secrets_at_risk(handle, drained).await;
+    }
+    for component in handle.ask(Node::components).await?.into_iter().take(COMPONENTS_MAX) {
+        if handle.net().has_blob(component).await.unwrap_or(false) {
+            report.components.push(component);
+        }
+    }
     Some(report)
+}
+
+/// Those with the fewest other copies come first.
+async fn secrets_at_risk(handle: &NodeHandle, drained: NodeId) -> Vec<(String, u32, bool)> {
+    let mut risks = secrets::at_risk(handle, drained).await;
+    risks.sort_by_key(|risk| (risk.other_copies, !risk.waiting_helps));
+    risks.into_iter().take(NAMES_MAX).map(|risk| (risk.name, risk.other_copies, risk.waiting_helps)).collect()
 }
 
 /// The job's name and whether it is finished, if its other live coordinators are no majority.
@@ -153,16 +178,36 @@ async fn drain(
     Path(id): Path<String>,
 ) -> Result<Json<DrainView>, ApiError> {
     let id = node_id(&id)?;
-    let own = if is_gone(&handle, id).await { Reply::Gone } else { query(&handle, id, id).await };
+    let nodes = all_nodes(&handle).await;
+    let is_gone =
+        nodes.iter().any(|node| node.id == id && matches!(node.state, NodeState::Down | NodeState::Left));
+    let own = if is_gone { Reply::Gone } else { query(&handle, id, id).await };
     let (mut facts, witnesses) =
         handle.ask(move |node| local_facts(node, id, own)).await.ok_or_else(stopping)?;
-    facts.secrets = secrets::at_risk(&handle, id).await;
+    let is_open =
+        |node: &NodeView| node.state == NodeState::Alive && node.service == Service::Open && !node.scheduled;
+    facts.open_nodes = nodes.into_iter().filter(is_open).map(|node| (node.id, node.zone)).collect();
+    facts.secrets = match &facts.own {
+        // Another node's census may miss the drained node.
+        Reply::Report(report) => report.secrets.clone(),
+        Reply::TooOld | Reply::Gone | Reply::Silent => secrets_at_risk(&handle, id).await,
+    };
     let view = facts.assess();
     if !view.blockers.is_empty() {
         return Ok(Json(view));
     }
     // This also finds a voter that has died and is still listed as alive.
-    let replies = join_all(witnesses.iter().map(|(witness, _)| query(&handle, *witness, id))).await;
+    let replies = join_all(witnesses.iter().map(|(witness, _)| query(&handle, *witness, id)));
+    let stores = facts.open_nodes.iter().take(WITNESSES_MAX).map(|(node, _)| query(&handle, *node, id));
+    let (replies, stores) = tokio::join!(replies, join_all(stores));
+    // If a node could not be queried, it may have any component.
+    if facts.open_nodes.len() <= WITNESSES_MAX {
+        let lists = stores.into_iter().map(|reply| match reply {
+            Reply::Report(report) => Some(report.components),
+            Reply::TooOld | Reply::Gone | Reply::Silent => None,
+        });
+        facts.components_elsewhere = lists.collect::<Option<Vec<_>>>().map(|lists| lists.concat());
+    }
     facts.witnesses = witnesses.into_iter().map(|(_, name)| name).zip(replies).collect();
     Ok(Json(facts.assess()))
 }
@@ -194,16 +239,12 @@ fn local_facts(node: &Node, id: NodeId, own: Reply) -> (Facts, Vec<(NodeId, Stri
         risks,
         groups,
         secrets: Vec::new(),
+        components_elsewhere: None,
+        open_nodes: Vec::new(),
         own,
         witnesses: Vec::new(),
     };
     (facts, witnesses.map(|witness| (witness, node.name(witness))).collect())
-}
-
-/// Whether the node is stopped or dead, or its whole zone is.
-async fn is_gone(handle: &NodeHandle, id: NodeId) -> bool {
-    let is_down = |node: &NodeView| matches!(node.state, NodeState::Down | NodeState::Left);
-    all_nodes(handle).await.iter().any(|node| node.id == id && is_down(node))
 }
 
 async fn query(handle: &NodeHandle, node: NodeId, drained: NodeId) -> Reply {

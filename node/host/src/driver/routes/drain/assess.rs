@@ -2,10 +2,9 @@
 
 use super::StopReport;
 use crate::api::drain::{Blocker, DrainView};
-use crate::api::secret::SecretRisk;
-use orbweave_core::durability::{GroupReport, Obstacle, Risk, RiskKind, VoterState};
+use orbweave_core::durability::{GroupKind, GroupReport, Obstacle, Risk, RiskKind, VoterState};
 use orbweave_model::uses::SharedName;
-use orbweave_model::{NodeId, WorkloadName};
+use orbweave_model::{Hash, NodeId, WorkloadName};
 
 /// Names in one sentence. The rest is counted.
 const NAMED_MAX: usize = 5;
@@ -35,7 +34,11 @@ pub struct Facts {
     /// The groups that it votes in or puts at risk.
     pub groups: Vec<GroupReport>,
     /// Its secrets that lack copies on other nodes.
-    pub secrets: Vec<SecretRisk>,
+    pub secrets: Vec<(String, u32, bool)>,
+    /// The components on the nodes in service, if all of them reported.
+    pub components_elsewhere: Option<Vec<Hash>>,
+    /// The nodes on land that are alive and in service, with their zones.
+    pub open_nodes: Vec<(NodeId, String)>,
     /// From the drained node.
     pub own: Reply,
     /// From the other nodes that act on the record, by name.
@@ -79,10 +82,14 @@ impl Facts {
                 Some(risk) => (risk.kind, risk.obstacle),
                 None => (RiskKind::Moving, maintenance.or(group.obstacle)),
             };
+            // A previous voter is needed until its successors have copied everything, whatever else is wrong.
+            let is_voter = group.voters.iter().any(|voter| voter.node == self.node);
+            let obstacle = obstacle.filter(|_| is_voter);
             let Some(obstacle) = obstacle.filter(|_| kind == RiskKind::Moving) else {
                 view.blockers.push(self.blocker(group, kind, obstacle));
                 continue;
             };
+            view.may_improve |= obstacle == Obstacle::NoSpareNode && self.has_spare(group);
             let others = group.voters.iter().filter(|voter| voter.node != self.node);
             let key = (others.filter(|voter| voter.state == VoterState::Ready).count(), obstacle);
             let workload = SharedName::display_owner(&group.workload);
@@ -112,6 +119,14 @@ impl Facts {
         }
     }
 
+    fn has_spare(&self, group: &GroupReport) -> bool {
+        self.open_nodes.iter().any(|(node, zone)| {
+            let shares_zone = group.voters.iter().any(|voter| voter.zone.as_ref() == Some(zone));
+            (group.kind == GroupKind::Stores || shares_zone)
+                && group.voters.iter().all(|voter| voter.node != *node)
+        })
+    }
+
     fn blocker(&self, group: &GroupReport, kind: RiskKind, obstacle: Option<Obstacle>) -> Blocker {
         let (name, workload) = (&self.name, SharedName::display_owner(&group.workload));
         let unreachable = group.voters.iter().filter(|voter| voter.state == VoterState::Unreachable);
@@ -132,9 +147,9 @@ impl Facts {
         let restart = format!("start {} again", some_of(&unreachable));
         let fix = obstacle.map(|obstacle| match obstacle {
             Obstacle::NoSpareNode if unreachable.is_empty() => {
-                "add a node with `orbweave join`, or uncordon one; the data is then copied to it".to_owned()
+                "add a node to the mesh, or uncordon one; the data is then copied to it".to_owned()
             }
-            Obstacle::NoSpareNode => format!("{restart}, or add a node with `orbweave join`"),
+            Obstacle::NoSpareNode => format!("{restart}, or add a node to the mesh"),
             Obstacle::WaitingForVoter => {
                 format!("{restart}, or have it replaced now: orbweave voters {workload} --replace --wait")
             }
@@ -158,9 +173,9 @@ impl Facts {
 
     fn assess_secrets(&self, view: &mut DrainView) {
         let name = &self.name;
-        for SecretRisk { name: secret, other_copies, waiting_helps } in &self.secrets {
+        for (secret, other_copies, waiting_helps) in &self.secrets {
             if *other_copies == 0 {
-                let fix = "add a node with `orbweave join`, or uncordon one; the secret is then copied to it";
+                let fix = "add a node to the mesh, or uncordon one; the secret is then copied to it";
                 let text = format!("secret {secret}: {name} has the only reachable copy");
                 view.blockers.push(Blocker { text, fix: (!waiting_helps).then(|| fix.to_owned()) });
             } else if *waiting_helps && !self.keeps_data {
@@ -187,13 +202,23 @@ impl Facts {
             }
         };
         if report.replicas > 0 {
-            view.blockers.push(Blocker::pending(format!("{name} still holds {} replicas", report.replicas)));
+            view.blockers.push(Blocker::replicas(name, report.replicas as usize));
         }
         if report.messages > 0 {
             let is_stuck = report.stranded_messages > 0 && report.replicas == 0;
-            let fix = "add a node with `orbweave join`, or uncordon one; it then takes the messages over";
-            let text = format!("{} messages still wait on the disk of {name}", report.messages);
+            let fix = "add a node to the mesh, or uncordon one; it then takes the messages over";
+            let text = format!("messages still wait on the disk of {name}: {}", report.messages);
             view.blockers.push(Blocker { text, fix: is_stuck.then(|| fix.to_owned()) });
+        }
+        let is_lone =
+            |hash: &&Hash| self.components_elsewhere.as_ref().is_some_and(|all| !all.contains(hash));
+        let lone: Vec<String> = report.components.iter().filter(is_lone).map(|hash| hash.short()).collect();
+        if !lone.is_empty() {
+            view.may_improve |= !self.keeps_data && !self.open_nodes.is_empty();
+            view.notes.push(format!(
+                "no node in service has the components {}: if you discard the disk of {name}, deploy them again before they are needed",
+                some_of(&lone)
+            ));
         }
         let texts =
             |jobs: &[WorkloadName]| some_of(&jobs.iter().map(ToString::to_string).collect::<Vec<_>>());
@@ -233,6 +258,8 @@ mod tests {
             risks: Vec::new(),
             groups: Vec::new(),
             secrets: Vec::new(),
+            components_elsewhere: None,
+            open_nodes: Vec::new(),
             own: Reply::Report(own),
             witnesses: Vec::new(),
         }
@@ -254,12 +281,21 @@ mod tests {
     }
 
     #[test]
+    fn a_component_that_no_other_node_has_is_noted() {
+        let components = vec![Hash::of(b"shared"), Hash::of(b"lone")];
+        let mut facts = facts(StopReport { generation: 2, components, ..StopReport::default() });
+        facts.components_elsewhere = Some(vec![Hash::of(b"shared")]);
+        let expected = format!("components {}:", Hash::of(b"lone").short());
+        assert!(matches!(&facts.assess().notes[..], [note] if note.contains(&expected)));
+    }
+
+    #[test]
     fn an_unfinished_job_blocks_and_a_finished_one_is_noted() {
         let (running_jobs, finished_jobs) = (vec!["x".parse().unwrap()], vec!["y".parse().unwrap()]);
         let report = StopReport { generation: 2, running_jobs, finished_jobs, ..StopReport::default() };
         // The bytes that other versions read and write.
         let bytes = data_encoding::HEXLOWER.encode(&minicbor::to_vec(&report).unwrap());
-        assert_eq!(bytes, "a600020100020003000481617805816179");
+        assert_eq!(bytes, "a80002010002000300048161780581617906800780");
         let view = facts(report).assess();
         assert!(
             matches!(&view.blockers[..], [job] if job.text.contains("coordinator: x") && job.fix.is_none())
