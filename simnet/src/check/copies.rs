@@ -41,6 +41,10 @@ impl Checker for Handover {
             if let Some(written) = data.stores.get(&name)
                 && self.joined.insert((i, name.clone()), set) != Some(set)
                 && set != Change::default()
+                // On a slow disk the record may outlast the set, and a replaced voter deletes its objects.
+                && cluster.newest_voters(&name).is_none_or(|voters| {
+                    voters.change() <= set || voters.lenders().contains(&host.id)
+                })
             {
                 let earlier = written.acknowledged.iter().filter(|(_, of)| **of < set.number());
                 holds(host, &name, earlier.map(|(item, _)| *item))
