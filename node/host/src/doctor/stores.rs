@@ -73,6 +73,11 @@ pub(crate) fn copies(group: &GroupView) -> Option<Finding> {
         (Some(change), None) => {
             (format!(", and a change of voters is at {} %", change.percent()), wait(group))
         }
+        // Otherwise the set would be growing, or have an obstacle.
+        (None, None) if group.health == Health::Unreplicated => (
+            ", as chosen with `voters --to`".to_owned(),
+            format!("for three copies: orbweave voters {} --replace", group.name),
+        ),
         (None, None) => (String::new(), wait(group)),
     };
     match group.health {
@@ -303,6 +308,8 @@ pub(crate) mod tests {
 
     #[test]
     fn a_single_copy_is_expected_only_without_spare_nodes() {
+        let chosen = only(group("a", Health::Unreplicated, None));
+        assert!(chosen.fix.unwrap().ends_with("orbweave voters ledger --replace"));
         assert_eq!(only(group("a", Health::Unreplicated, Some(Obstacle::NoSpareNode))).code, SINGLE_COPY);
         assert_eq!(
             only(group("a", Health::Unreplicated, Some(Obstacle::HistoryFull))).code,

@@ -50,26 +50,27 @@ fn delegation(Delegation { key, roles, expires }: &Delegation) -> Finding {
 }
 
 pub fn secrets(all: &[SecretCopies]) -> Vec<Finding> {
-    let names = |test: fn(&SecretCopies) -> bool| {
+    // The names of the matching secrets, and the command that sets the first again.
+    let matching = |test: fn(&SecretCopies) -> bool| {
         let names: Vec<String> = all.iter().filter(|secret| test(secret)).map(|s| s.name.clone()).collect();
-        (!names.is_empty()).then(|| some_of(&names))
+        names.first().map(|first| (some_of(&names), format!("orbweave secret set {first}")))
     };
-    let lost = names(|secret| secret.copies == 0).map(|names| {
+    let lost = matching(|secret| secret.copies == 0).map(|(names, set)| {
         let what = format!("no reachable node has a copy of the secret {names}");
-        Finding::error(
-            "secret-lost",
-            what,
-            "start a node that had it, or set it again: orbweave secret set NAME",
-        )
+        Finding::error("secret-lost", what, format!("start a node that had it, or set it again: {set}"))
     });
-    let missing = names(|secret| (1..secret.wanted).contains(&secret.copies)).map(|names| {
+    let missing = matching(|secret| (1..secret.wanted).contains(&secret.copies)).map(|(names, set)| {
         let what = format!("a copy of the secret {names} is missing");
-        Finding::warning("secret-copies", what, "wait for the mesh to copy it; if it was set on a node of an older release, upgrade that node or set it again here")
+        let fix = format!(
+            "wait for the mesh to copy it; if it was set on a node of an older release, upgrade that node or \
+             set it again here: {set}"
+        );
+        Finding::warning("secret-copies", what, fix)
     });
-    let revoked = names(|secret| secret.revoked.is_some()).map(|names| {
+    let revoked = matching(|secret| secret.revoked.is_some()).map(|(names, set)| {
         let what =
             format!("the secret {names} is withheld from workloads, because the key that set it was revoked");
-        Finding::warning("secret-revoked", what, "set it again: orbweave secret set NAME")
+        Finding::warning("secret-revoked", what, format!("set it again: {set}"))
     });
     [lost, missing, revoked].into_iter().flatten().collect()
 }
