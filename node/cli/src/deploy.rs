@@ -134,7 +134,18 @@ pub async fn prepare(client: &Client, dir: &StateDir, args: &SourceArgs) -> Resu
         // All that this changes is one change.
         let mut generation = 0;
         for name in parts_of(client, application).await? {
-            let known = spec_of(client, &name).await?.and_then(|spec| spec.part_of);
+            let known = spec_of(client, &name).await?;
+            // Otherwise its parts would be deleted as no longer named.
+            if let (Some(known), Some(wanted)) = (&known, workloads.first())
+                && known.namespace() != wanted.spec.namespace()
+            {
+                let holder = known.namespace();
+                return Err(Failure::new(format!(
+                    "the application {application} belongs to the namespace {holder}"
+                ))
+                .fix("choose another name"));
+            }
+            let known = known.and_then(|spec| spec.part_of);
             generation = known.map_or(generation, |part| generation.max(part.generation));
             if workloads.iter().all(|prepared| *prepared.name() != name) {
                 dropped.push(name);

@@ -175,6 +175,11 @@ async fn kept_data_holds_its_name_until_it_is_deleted_too() {
     let blue = application("blue", "shop", &[("api", own), ("web", own)]);
     let error = apply(node, "deploy", &blue).await.failed();
     assert!(error.contains("a workload in the namespace red"), "{error}");
+    let file = node.dir.path().join("manifest.yaml");
+    let error = node.run(&["delete", "-f", file.to_str().unwrap(), "--data"]).await.failed();
+    assert!(error.contains("belongs to the namespace red"), "{error}");
+    let error = apply(node, "deploy", &application("blue", "shop", &[("api", own)])).await.failed();
+    assert!(error.contains("belongs to the namespace red"), "{error}");
     node.run(&["delete", "shop"]).await.ok();
     let (spec, kept) = record(node, "shop-web").await;
     assert_eq!((spec.namespace().as_str(), kept.across_zones), ("red", Some(true)));

@@ -20,19 +20,28 @@ const NO_GENERATION: u64 = u64::MAX;
 /// Deletes workloads, applications or shared stores.
 pub async fn delete(client: &Client, dir: &StateDir, args: DeleteArgs) -> Result<(), Failure> {
     let operator = release::operator_key(dir, args.operator_key.as_deref())?;
-    let mut names = args.names;
+    let mut names: Vec<_> = args.names.into_iter().map(|name| (name, None)).collect();
     if let Some(path) = &args.file {
         let described = manifests::workloads(path, false)?.into_iter().next();
-        names.extend(described.map(|file| file.application.unwrap_or(file.manifest.metadata.name)));
+        names.extend(described.map(|file| {
+            let metadata = file.manifest.metadata;
+            (file.application.unwrap_or(metadata.name), Some(metadata.namespace))
+        }));
     }
     // Everything is checked before anything is deleted.
     let (mut workloads, mut stores) = (BTreeSet::new(), BTreeSet::new());
-    for name in names {
+    for (name, namespace) in names {
         let is_deployed = spec_of(client, &name).await?.is_some_and(|spec| !spec.deleted);
         match SharedName::of_owner(&name).filter(|_| !is_deployed) {
             Some(store) => drop(stores.insert(store)),
-            None if is_deployed => drop(workloads.insert(name)),
-            None => workloads.extend(other_targets(client, name, args.data).await?),
+            None => {
+                let targets = if is_deployed {
+                    vec![name.clone()]
+                } else {
+                    other_targets(client, name.clone(), args.data).await?
+                };
+                workloads.extend(in_one_namespace(client, &name, targets, namespace).await?);
+            }
         }
     }
     let leaving: Vec<&WorkloadName> = workloads.iter().collect();
@@ -90,6 +99,38 @@ async fn other_targets(
         }
     }
     if targets.is_empty() { Err(no_workload(client, &name).await) } else { Ok(targets) }
+}
+
+/// Limits the targets of a name to the manifest's namespace, or without a manifest to a single namespace.
+async fn in_one_namespace(
+    client: &Client,
+    name: &WorkloadName,
+    targets: Vec<WorkloadName>,
+    mut namespace: Option<Namespace>,
+) -> Result<Vec<WorkloadName>, Failure> {
+    let (is_stated, mut own, mut foreign) = (namespace.is_some(), Vec::new(), None);
+    for target in targets {
+        // A deletion by an older version has no namespace.
+        let known =
+            spec_of(client, &target).await?.filter(|known| !known.deleted || known.namespace.is_some());
+        match known.map(|known| known.namespace()) {
+            Some(holder) if holder != *namespace.get_or_insert_with(|| holder.clone()) => {
+                foreign = Some(holder)
+            }
+            _ => own.push(target),
+        }
+    }
+    match (namespace, foreign) {
+        (Some(namespace), Some(holder)) if own.is_empty() => Err(Failure::new(format!(
+            "{name} belongs to the namespace {holder}, and the manifest specifies {namespace}"
+        ))
+        .fix("check `metadata.namespace`; nothing was deleted")),
+        (Some(namespace), Some(holder)) if !is_stated => {
+            Err(Failure::new(format!("{name} has workloads in the namespaces {namespace} and {holder}"))
+                .fix("name the workloads, or the manifest with -f"))
+        }
+        _ => Ok(own),
+    }
 }
 
 async fn check_store(
