@@ -28,6 +28,13 @@ pub async fn grant(client: &Client, dir: &StateDir, args: GrantArgs) -> Result<(
         }
         (None, None) => return Err(Failure::new("no key is named").fix("give one, or --key-file FILE")),
     };
+    if revoke::report_on(client, key).await?.is_some_and(|report| report.is_revoked) {
+        return Err(Failure::new(format!(
+            "the key {} is revoked, and a revocation is permanent",
+            key.short()
+        ))
+        .fix("grant the role to a new key: give --key-file with a file that does not exist yet"));
+    }
     let not_after = Wall(output::now_ms()) + args.lasts.0;
     let roots: Vec<&SecretKey> = roots.iter().collect();
     submit(client, &roots, &TrustStatement::Delegate { key, roles: args.roles, not_after }).await?;

@@ -23,6 +23,9 @@ async fn a_key_operates_once_it_was_granted_and_until_it_is_revoked() {
     let said = node.run(&["revoke", key]).await.ok();
     assert!(said.contains("its signatures are no longer valid"), "{said}");
     scale("3").await.failed();
+    assert!(node.run(&["grant", key, "--role", "operate"]).await.failed().contains("is revoked"));
+    let mistyped = node.run(&["revoke", &"ab".repeat(32)]).await;
+    assert!(mistyped.err.contains("knows no role, member or record"), "{}", mistyped.err);
     assert!(node.run(&["revoke", "nobody"]).await.failed().contains("no node is called"));
 }
 

@@ -136,6 +136,12 @@ pub async fn revoke(
         Format::Text => output::say(&(listing(&affected) + &summary(key, node.as_ref(), &affected, &flags)))?,
     }
     advise(key, &affected, certified_nodes);
+    if report.is_unknown {
+        output::warn(&format!(
+            "this node knows no role, member or record of the key {key}. Unless it is a node of another zone, \
+             check it for a typing error: the key that you meant would still be valid"
+        ));
+    }
     match affected.iter().find_map(|affected| Some((&affected.name, affected.error.as_ref()?))) {
         None => Ok(()),
         Some((name, why)) => Err(Failure::new(format!(
@@ -157,7 +163,7 @@ async fn subject(client: &Client, text: &str) -> Result<(PublicKey, Option<NodeV
 }
 
 /// None from a released node.
-async fn report_on(client: &Client, key: PublicKey) -> Result<Option<KeyReport>, Failure> {
+pub(super) async fn report_on(client: &Client, key: PublicKey) -> Result<Option<KeyReport>, Failure> {
     match client.get(&format!("/v1/keys/{key}")).await {
         Err(ClientError::Refused(error)) if error.status == StatusCode::NOT_FOUND => Ok(None),
         report => Ok(Some(report?)),

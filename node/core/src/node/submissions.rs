@@ -132,6 +132,13 @@ impl Node {
     fn may_keep_stores(&self, record: &Record, spec: &WorkloadSpec) -> Result<(), String> {
         let body = WorkloadBody::of(record).map_err(|e| e.to_string())?;
         let name = record.id().key.parse::<WorkloadName>().map_err(|e| e.to_string())?;
+        // A second first generation would replace stores that this node has not heard of yet.
+        if body.stores.is_some() && !self.wants(&name) && !self.has_caught_up() {
+            return Err(format!(
+                "this node has just started and cannot tell whether {name} has stores already: try again once it \
+                 has reached another node"
+            ));
+        }
         let known = self.catalogue.workloads().get(&name).filter(|known| !known.drops_stores);
         match (known.and_then(|known| known.stores.as_ref()), &body.stores) {
             (Some(known), Some(after)) if known == after => Ok(()),

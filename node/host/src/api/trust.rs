@@ -7,6 +7,10 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct KeyReport {
+    /// Whether the node knows no role, member or record of the key.
+    pub is_unknown: bool,
+    /// Whether the key is revoked already.
+    pub is_revoked: bool,
     /// The records that depend on the key, or that its revocation has stopped.
     pub dependents: Vec<Dependent>,
     /// The nodes of this zone whose certificates depend on it.

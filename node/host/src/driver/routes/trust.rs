@@ -62,7 +62,15 @@ impl<'a> Revocation<'a> {
         let keys =
             |role| self.after.keys().into_iter().filter(|key| self.after.may(key, role, now)).collect();
         let certified = self.node.member_certificates().filter(|c| self.takes(&c.issuer, Roles::ADMIT));
+        let (authority, id) = (self.node.authority(), self.key.to_string());
+        let is_revoked = authority.is_revoked(&self.key);
+        let is_known = is_revoked
+            || authority.keys().contains(&self.key)
+            || authority.genesis().roots.contains(&self.key)
+            || self.node.records().any(|record| record.id().author == self.key || record.id().key == id);
         KeyReport {
+            is_unknown: !is_known,
+            is_revoked,
             dependents,
             certified_nodes: certified.map(|certificate| certificate.name.clone()).collect(),
             operators: keys(Roles::OPERATE),
