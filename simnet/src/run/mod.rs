@@ -359,6 +359,7 @@ impl Stage {
                 Err(_) => {
                     well_since = None;
                     if now >= insist_at {
+                        self.redeploy_refused();
                         self.insist();
                         self.restart_lagging_voter();
                         insist_at = now + INSIST_EVERY;

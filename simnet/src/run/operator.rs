@@ -48,6 +48,26 @@ impl Stage {
         self.cluster.data.iter_mut().for_each(|data| data.begin_audit());
     }
 
+    /// A deploy is refused if its voters are neither those of the last accepted one nor the current ones. The
+    /// operator runs the command again, which reads the current voters.
+    pub(super) fn redeploy_refused(&mut self) {
+        let refused = check::refused(&self.cluster, &self.ledger.words);
+        for name in self.cluster.data_workloads().cloned().collect::<Vec<_>>() {
+            let last = self.ledger.words.iter().find(|(id, _)| id.key == name.as_str());
+            let Some((_, (host, _))) = last.filter(|(_, word)| refused.contains(word)) else { continue };
+            let Some(spec) = self.ledger.workloads.get(name.as_str()) else { continue };
+            let across_zones =
+                self.ledger.options.get(name.as_str()).and_then(|options| options.across_zones);
+            let kind = match (&spec.exclusive, across_zones) {
+                (Some(_), _) => DataKind::Exclusive,
+                (None, Some(true)) => DataKind::StoresAcrossZones,
+                (None, _) => DataKind::Stores,
+            };
+            let (replicas, at) = (spec.replicas, self.cluster.hosts[*host].name.clone());
+            self.deploy_data(&name, kind, replicas, &at);
+        }
+    }
+
     /// A write that a voter missed without any outage reaches it within an hour, or when it restarts. To save
     /// that hour, a voter that still lacks keys after the audit is restarted, once.
     pub(super) fn restart_lagging_voter(&mut self) {
