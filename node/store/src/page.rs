@@ -12,9 +12,12 @@ use std::time::Duration;
 const PAGE_BYTES: usize = 4 << 20;
 /// Keys of one read. Even the largest values stay below the limit of a response.
 const READ_KEYS: usize = ANSWER_BYTES_MAX / VALUE_BYTES_MAX / 2;
-/// Concurrent reads. A page starts with one, and doubles that while the values are small.
-const READS_MAX: usize = 8;
-const SMALL_READS_BYTES: usize = 512 << 10;
+/// The number of keys that are read concurrently follows the size of their values. The core repeats requests
+/// that are not answered promptly, so many bytes in flight would congest a slow link.
+const WINDOW_BYTES: usize = 1 << 20;
+const WINDOW_KEYS_MIN: usize = 2;
+const WINDOW_KEYS_MAX: usize = 128;
+const WINDOW_GROWTH_MAX: usize = 4;
 
 /// Keys with their values. Its encoding is CBOR.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
@@ -54,10 +57,10 @@ impl SharedStore {
     pub async fn page(&self, after: Option<String>, within: Duration) -> Result<Page, StoreError> {
         let (keys, next) = self.list(after, within).await?;
         let mut page = Page { entries: Vec::new(), next };
-        let (mut rest, mut reads, mut total) = (&keys[..], 1, 0);
+        let (mut rest, mut window, mut total) = (&keys[..], WINDOW_KEYS_MIN, 0);
         while !rest.is_empty() {
             let batch;
-            (batch, rest) = rest.split_at(rest.len().min(reads * READ_KEYS));
+            (batch, rest) = rest.split_at(rest.len().min(window));
             let reading = batch.chunks(READ_KEYS).map(|keys| self.values(keys.to_vec(), within));
             let values = future::try_join_all(reading).await?.into_iter().flatten();
             let mut bytes = 0;
@@ -71,7 +74,8 @@ impl SharedStore {
                 page.next = batch.last().cloned();
                 break;
             }
-            reads = if bytes < SMALL_READS_BYTES { READS_MAX.min(reads * 2) } else { 1 };
+            let fitting = batch.len() * WINDOW_BYTES / bytes.max(1);
+            window = fitting.min(window * WINDOW_GROWTH_MAX).clamp(WINDOW_KEYS_MIN, WINDOW_KEYS_MAX);
         }
         Ok(page)
     }

@@ -210,6 +210,8 @@ async fn a_failed_import_or_export_changes_nothing() {
     refused(&["import", "absent", &good], "not deployed").await;
     refused(&["export", "shop/absent", &good], "shop/default").await;
     refused(&["export", "shop", folder.path().to_str().unwrap()], "not a regular file").await;
+    let manifest_file = node.dir.path().join("shop.yaml");
+    refused(&["export", "shop", manifest_file.to_str().unwrap()], "not a backup").await;
     refused(&["keys", "shop"], "several stores").await;
     refused(&["get", "shop/default", "/absent"], "has no key").await;
     assert_eq!(std::fs::read(&good).unwrap(), bytes);

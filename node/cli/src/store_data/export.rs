@@ -11,7 +11,7 @@ use orbweave_core::object::PIECE_BYTES;
 use orbweave_host::api::Client;
 use orbweave_host::api::store_data::KeyInfo;
 use orbweave_model::uses::SharedName;
-use orbweave_store::archive::{Record, Writer, entry_cost, object_cost};
+use orbweave_store::archive::{ArchiveError, Reader, Record, Writer, entry_cost, object_cost};
 use std::fs::File;
 use std::io::{self, IsTerminal, Write};
 use std::path::Path;
@@ -64,6 +64,12 @@ async fn to_file(stores: &[Remote<'_>], args: &ExportArgs) -> Result<Vec<Transfe
         return Err(
             failed(io::Error::other("it is not a regular file")).fix("name a file, or - for standard output")
         );
+    }
+    if let Ok(existing) = File::open(&args.file)
+        && matches!(Reader::open(existing), Err(ArchiveError::Foreign))
+    {
+        let failure = failed(io::Error::other("the file exists and is not a backup"));
+        return Err(failure.fix("choose another name, or delete the file first"));
     }
     let folder = args.file.parent().filter(|folder| *folder != Path::new("")).unwrap_or(Path::new("."));
     let mut file =

@@ -16,7 +16,7 @@ use std::path::Path;
 
 /// A batch of entries ends at this many keys, or once it has this many bytes.
 const BATCH_KEYS: usize = 250;
-const BATCH_BYTES: u64 = 1 << 20;
+const BATCH_BYTES: u64 = 256 << 10;
 /// Concurrent batches, and concurrent objects.
 const BATCHES_MAX: usize = 4;
 const OBJECTS_MAX: usize = 8;

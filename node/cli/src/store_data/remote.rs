@@ -1,6 +1,7 @@
 //! The names of stores, and a client for their admin routes.
 
 use crate::failure::Failure;
+use crate::output;
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use http::StatusCode;
@@ -12,6 +13,7 @@ use orbweave_model::uses::SharedName;
 use orbweave_store::Page;
 use std::fmt::{self, Write};
 use std::str::FromStr;
+use std::sync::Once;
 use std::time::{Duration, Instant};
 
 /// How long a request is retried while the store is unavailable.
@@ -95,6 +97,13 @@ async fn retry<T>(
                 if is_unavailable(&error)
                     && first_failure.get_or_insert_with(Instant::now).elapsed() < time =>
             {
+                static NOTICE: Once = Once::new();
+                if time == RETRY_FOR {
+                    let seconds = time.as_secs();
+                    NOTICE.call_once(|| {
+                        output::note(&format!("The store is unavailable; retrying for {seconds} s."))
+                    });
+                }
                 tokio::time::sleep(RETRY_AFTER).await;
             }
             result => return result,

@@ -26,6 +26,8 @@ use tokio::sync::Mutex;
 
 /// The timeout of one operation on a key-value store.
 const WITHIN: Duration = Duration::from_secs(15);
+/// The same for a listing or a single value.
+const LOOKUP_WITHIN: Duration = Duration::from_secs(5);
 /// The limit of a batch of entries or deletions.
 const BATCH_BYTES_MAX: usize = 4 << 20;
 
@@ -47,12 +49,24 @@ fn failed(error: StoreError) -> ApiError {
     }
 }
 
+/// The core's text for a missing quorum is written for writes.
+fn read_failed(error: StoreError) -> ApiError {
+    let mut error = failed(error);
+    error.error.truncate(error.error.trim_end_matches(". Nothing was written").len());
+    error
+}
+
 /// The stores that the manifest names, and those that still hold data.
 fn stores_of(node: &Node, workload: &WorkloadName) -> Result<Vec<StoreInfo>, ApiError> {
     let name = SharedName::display_owner(workload);
     let refused = |why: &str| ApiError::refused(format!("{name} {why}"));
     let body = node.spec_of(workload).ok_or_else(|| {
-        refused("is not deployed in this mesh").fix("see `orbweave store ls`; before an import, deploy it")
+        let shared = format!("shared:{workload}").parse::<SharedName>().ok();
+        let fix = match shared.filter(|shared| node.spec_of(shared.owner()).is_some()) {
+            Some(shared) => format!("for the shared store, write {shared}"),
+            None => "see `orbweave store ls`; before an import, deploy it".to_owned(),
+        };
+        refused("is not deployed in this mesh").fix(fix)
     })?;
     if WorkloadSpec::decode(&body).is_ok_and(|spec| spec.exclusive.is_some()) {
         return Err(refused("is exclusive work, whose data only its own replicas can read and write")
@@ -177,11 +191,11 @@ async fn list(Owner(_, stores): Owner) -> Json<Vec<StoreInfo>> {
 async fn keys(Target { opened, after, .. }: Target) -> Result<Json<KeyPage>, ApiError> {
     let (keys, next) = match opened {
         Opened::Store(store) => {
-            let (keys, next) = store.list(after, WITHIN).await.map_err(failed)?;
+            let (keys, next) = store.list(after, LOOKUP_WITHIN).await.map_err(read_failed)?;
             (keys.into_iter().map(|key| KeyInfo { key, bytes: None }).collect(), next)
         }
         Opened::Container(container) => {
-            let (sizes, next) = container.sizes(after).await.map_err(failed)?;
+            let (sizes, next) = container.sizes(after).await.map_err(read_failed)?;
             (sizes.into_iter().map(|(key, size)| KeyInfo { key, bytes: Some(size) }).collect(), next)
         }
     };
@@ -192,10 +206,10 @@ async fn value(target: Target) -> Result<Body, ApiError> {
     let key = target.key()?;
     let body = match target.opened {
         Opened::Store(store) => {
-            store.values(vec![key], WITHIN).await.map_err(failed)?.pop().flatten().map(Body::from)
+            store.values(vec![key], LOOKUP_WITHIN).await.map_err(read_failed)?.pop().flatten().map(Body::from)
         }
         Opened::Container(container) => {
-            let object = container.read(key, 0..u64::MAX).await.map_err(failed)?;
+            let object = container.read(key, 0..u64::MAX).await.map_err(read_failed)?;
             // A failed download aborts the response, which the client detects.
             object.map(|object| Body::from_stream(object.chunks))
         }
@@ -204,7 +218,7 @@ async fn value(target: Target) -> Result<Body, ApiError> {
 }
 
 async fn entries(target: Target) -> Result<Vec<u8>, ApiError> {
-    Ok(target.store()?.page(target.after.clone(), WITHIN).await.map_err(failed)?.to_bytes())
+    Ok(target.store()?.page(target.after.clone(), WITHIN).await.map_err(read_failed)?.to_bytes())
 }
 
 async fn write_entries(target: Target, body: Result<Bytes, BytesRejection>) -> Result<(), ApiError> {
