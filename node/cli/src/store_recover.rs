@@ -95,15 +95,21 @@ async fn without_quorum(client: &Client, name: &WorkloadName) -> Result<GroupVie
     Ok(group)
 }
 
-/// The live nodes that the last change of voters removed. They still have the data if their successors were lost
-/// before they had copied it.
+/// The live nodes that an unfinished change of voters removes. Once a change is complete, they delete their copies.
 async fn live_previous_voters(client: &Client, group: &GroupView) -> Result<Vec<VoterView>, Failure> {
     let exclusive = spec_of(client, &group.workload).await?.and_then(|spec| spec.exclusive);
     let stores = options_of(client, &group.workload).await?.stores;
     let Some(voters) = exclusive.or(stores.map(|stores| stores.voters)) else { return Ok(Vec::new()) };
     let nodes = nodes_of_all_zones(client).await?;
-    let removed = voters.voters.iter().filter(|node| !voters.lenders().contains(node));
-    Ok(removed.map(|node| as_voter(*node, &nodes)).filter(|voter| voter.state == VoterState::Ready).collect())
+    let mut previous = Vec::new();
+    for node in voters.voters.iter().filter(|node| !voters.lenders().contains(node)) {
+        let needed_by: Vec<WorkloadName> = client.get(&format!("/v1/nodes/{node}/needed-by")).await?;
+        let voter = as_voter(*node, &nodes);
+        if voter.state == VoterState::Ready && needed_by.contains(&group.workload) {
+            previous.push(voter);
+        }
+    }
+    Ok(previous)
 }
 
 /// A ready voter, or if there is none, a previous voter that `from` names.
@@ -147,20 +153,13 @@ fn survivor<'a>(
 fn warning(group: &GroupView, survivor: &VoterView) -> String {
     let others = group.voters.iter().filter(|voter| voter.id != survivor.id);
     let others = others.map(|voter| &*voter.name).collect::<Vec<_>>().join(", ");
-    let is_previous = group.voters.iter().all(|voter| voter.id != survivor.id);
     let (shown, survivor) = (&group.name, &survivor.name);
-    let emptied = match is_previous {
-        true => format!(
-            "\n  {survivor} was replaced as a voter. If that change was completed, its copy is empty."
-        ),
-        false => String::new(),
-    };
     let split = match group.kind {
         GroupKind::Exclusive => "the work would run twice",
         GroupKind::Stores | GroupKind::Shared => "they would accept writes that are discarded later",
     };
     format!(
-        "this makes the copy on {survivor} the only copy of {shown}.{emptied}\n  \
+        "this makes the copy on {survivor} the only copy of {shown}.\n  \
          Acknowledged writes that {survivor} missed are lost, even if the other voters ({others}) return.\n  \
          Continue only if they are gone for good, and not merely cut off from this node.\n  \
          Never start their disks where they cannot reach this mesh: {split}."

@@ -137,9 +137,9 @@ impl Voters {
             known.stores.map(|of| ExclusiveView { voters: of.voters, lease_ms: 0, before: of.before });
         let sets = known.exclusive.or(stores).ok_or_else(|| {
             Failure::new(format!(
-                "{name} is not exclusive, and has no store in the mesh, so it has no voters"
+                "{name} is not exclusive, and has no store of its own in the mesh, so it has no voters"
             ))
-            .fix("see `partition` and `uses.keyvalue` in its manifest, and `orbweave store ls`")
+            .fix("if it uses a shared store, name that as shared:NAME; see `orbweave store ls`")
         })?;
         let nodes: Vec<NodeView> = client.get("/v1/nodes").await?;
         let current = sets.voters.iter().map(|id| as_voter(*id, &nodes)).collect();

@@ -233,6 +233,18 @@ async fn named_voters_copy_first_a_dead_one_is_replaced_and_one_copy_can_be_reco
     fleet.join("e", &flags).await;
     fleet.join("f", &flags).await;
     assert_eq!(fleet.three_copies("values").await, ["d", "e", "f"]);
+
+    // Once a change is complete, a previous voter has no copy to recover from.
+    fleet["d"].run(&["voters", "dropped", "--to", "f", "--wait"]).await.ok();
+    fleet.down("f").await;
+    until("f has left", CHANGE_TIMEOUT, async || {
+        (fleet.voters("dropped").await["group"]["copies"] == 0).then_some(())
+    })
+    .await;
+    let error = fleet["d"].run(&["store", "recover", "dropped", "--from", "d", "--yes"]).await.failed();
+    assert!(error.contains("no voter of dropped with a complete copy"), "{error}");
+    let error = fleet["d"].run(&["voters", "values", "--replace"]).await.failed();
+    assert!(error.contains("no spare node"), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -13,7 +13,7 @@ use orbweave_core::durability::{COPIES, VoterOrder};
 use orbweave_core::exclusive::VOTERS_MAX;
 use orbweave_core::workload::WorkloadSpec;
 use orbweave_host::api::Client;
-use orbweave_host::api::types::{NodeView, Status};
+use orbweave_host::api::types::{NodeView, Service, Status};
 use orbweave_host::api::voters::{GroupKind, VoterView};
 use orbweave_host::state_dir::StateDir;
 use orbweave_input::manifest::quantity::Span;
@@ -51,10 +51,23 @@ pub(super) async fn run(
         false if is_requested => named(client, &args.to, &voters).await?,
         false => voters.sets.voters.clone(),
     };
+    if !args.to.is_empty() && target.len() < COPIES {
+        output::warn(&format!(
+            "with fewer than {COPIES} voters, the loss of one stops {shown}. The set stays this small until you run \
+             `orbweave voters {shown} --replace`"
+        ));
+    }
     let operator = if !same(&target, &voters.sets.voters) {
         Some(release::operator_key(dir, args.operator_key.as_deref())?)
     } else {
         if args.replace && voters.sets.before.is_empty() {
+            if let Some(missing) = voters.current.iter().find(|voter| !is_live(voter)) {
+                let name = &missing.name;
+                return Err(Failure::new(format!(
+                    "{name} is missing, and no spare node can replace it as a voter of {shown}"
+                ))
+                .fix(format!("add a node to the mesh, uncordon one, or start {name} again")));
+            }
             output::note(&format!("{shown} keeps its voters: all are in service, or there is no spare node"));
         } else if is_requested && voters.sets.before.is_empty() {
             output::note(&format!("{shown} has these voters already"));
@@ -151,11 +164,14 @@ async fn named(client: &Client, names: &[String], voters: &Voters) -> Result<Vec
     for name in names {
         let node = find_in_any_zone(client, name).await?;
         if !may_vote(&node) {
-            return Err(Failure::new(format!(
-                "{} cannot vote: it is not alive, in service and on land",
-                node.name
-            ))
-            .fix("name nodes that `orbweave nodes` shows as alive"));
+            let (why, fix) = match node.service {
+                _ if node.scheduled => ("is on scheduled links", "name nodes on land".to_owned()),
+                Service::Open => {
+                    ("is not alive", "name nodes that `orbweave nodes` shows as alive".to_owned())
+                }
+                _ => ("is out of service", format!("orbweave uncordon {}", node.name)),
+            };
+            return Err(Failure::new(format!("{} cannot vote: it {why}", node.name)).fix(fix));
         }
         if let Some(zone) = fixed_zone(voters).filter(|zone| *zone != node.zone) {
             let why = format!(

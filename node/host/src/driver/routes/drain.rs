@@ -40,6 +40,7 @@ pub fn reading() -> Router<NodeHandle> {
     Router::new()
         .route("/v1/nodes/everywhere", get(everywhere))
         .route("/v1/nodes/{id}/cordon", get(cordon_of))
+        .route("/v1/nodes/{id}/needed-by", get(needed_by))
         .route("/v1/nodes/{id}/drain", get(drain))
 }
 
@@ -171,6 +172,17 @@ async fn cordon_of(
         }
     };
     handle.ask(view).await.map(Json).ok_or_else(stopping)
+}
+
+/// The workloads whose data depends on a node. A previous voter is needed until its successors have the data.
+async fn needed_by(
+    State(handle): State<NodeHandle>,
+    Path(id): Path<String>,
+) -> Result<Json<Vec<WorkloadName>>, ApiError> {
+    let id = node_id(&id)?;
+    let workloads =
+        move |node: &Node| node.risks_of_stopping(id).into_iter().map(|risk| risk.workload).collect();
+    handle.ask(workloads).await.map(Json).ok_or_else(stopping)
 }
 
 async fn drain(
