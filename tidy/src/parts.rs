@@ -37,8 +37,16 @@ pub const PARTS: &[Part] = &[
     Part { name: "partition", state: Some("PartitionDetector"), uses: &[] },
     Part { name: "links", state: Some("Links"), uses: &["common", "protocol", "context"] },
     Part { name: "zones", state: Some("Zones"), uses: &["protocol", "context", "catalogue"] },
-    Part { name: "records", state: Some("Records"), uses: &["protocol", "context", "zones", "secrets"] },
-    Part { name: "secrets", state: None, uses: &["job", "protocol", "context", "catalogue", "zones"] },
+    Part {
+        name: "records",
+        state: Some("Records"),
+        uses: &["protocol", "context", "zones", "secrets", "durability"],
+    },
+    Part {
+        name: "secrets",
+        state: None,
+        uses: &["common", "job", "protocol", "context", "catalogue", "zones", "durability"],
+    },
     Part { name: "migration", state: Some("Participant"), uses: &[] },
     Part { name: "reconcile", state: Some("ReconcileQueue"), uses: &["catalogue"] },
     Part {
@@ -56,12 +64,17 @@ pub const PARTS: &[Part] = &[
     Part {
         name: "registers",
         state: Some("Registers"),
+        uses: &["common", "object", "protocol", "context", "durability", "replica"],
+    },
+    Part {
+        name: "replica",
+        state: Some("Replica"),
         uses: &["common", "object", "protocol", "context", "durability"],
     },
     Part {
         name: "voters",
         state: Some("Voters"),
-        uses: &["common", "object", "protocol", "context", "durability", "leases", "registers"],
+        uses: &["common", "object", "protocol", "context", "durability", "leases", "replica"],
     },
     Part { name: "jobs", state: Some("Jobs"), uses: &["common", "job", "protocol", "context"] },
     Part { name: "messages", state: None, uses: &["common", "protocol", "context", "messaging"] },

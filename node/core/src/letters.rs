@@ -1,9 +1,9 @@
 //! Letters, as they come in: each goes to the part that it is for.
 
+use crate::durability::extension::Extension;
 use crate::io::BatchId;
 use crate::letter::Letter;
 use crate::node::Node;
-use crate::protocol::extension::Extension;
 use orbweave_model::NodeId;
 
 impl Node {

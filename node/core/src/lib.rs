@@ -14,7 +14,8 @@
 //! `catalogue` (which of them hold), `sync` (how they travel), `links` (whom to dial), `partition` (who is absent),
 //! `zones` (which slots are this zone's), `reconcile` (which workloads are evaluated, and when), `placer` (where
 //! vacant slots go), `agent` (what this node holds and runs), `leases` (exclusive work, and who votes), `registers` (stores that replicas share),
-//! `voters` (their replacement), [`object`] (what containers hold),
+//! `replica` (one voter's copy of them), `voters` (their replacement),
+//! [`object`] (what containers hold),
 //! [`migration`] (how a store changes its provider), [`secrets`], `jobs`, `worker` and [`messages`]. A part
 //! gets the shared `context` and a narrow view of the rest; [`Node`] routes between them.
 //!
@@ -56,6 +57,7 @@ mod protocol;
 mod reconcile;
 mod records;
 mod registers;
+mod replica;
 pub mod report;
 pub mod secrets;
 pub mod sky;

@@ -48,7 +48,7 @@ pub(crate) struct Catalogue {
     /// Winning records whose author lost its rights before anybody signed a successor.
     orphans: BTreeMap<WorkloadName, Record>,
     /// Whether workloads may be missing because the node has just started.
-    pub catch_up: CatchUp,
+    catch_up: CatchUp,
     /// What namespaces may have, and when that was said.
     quotas: BTreeMap<Namespace, (Quota, Wall)>,
     changes: Changes,
@@ -109,6 +109,14 @@ impl Catalogue {
     /// What changed since this was asked last.
     pub fn take_changes(&mut self) -> Changes {
         std::mem::take(&mut self.changes)
+    }
+
+    pub fn catch_up(&self) -> CatchUp {
+        self.catch_up
+    }
+
+    pub fn set_catch_up(&mut self, catch_up: CatchUp) {
+        self.catch_up = catch_up;
     }
 
     pub fn guard(&self) -> &RollbackGuard {

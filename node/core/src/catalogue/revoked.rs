@@ -6,7 +6,6 @@
 
 use super::Catalogue;
 use crate::context::Context;
-use crate::records::drop_record;
 use crate::workload::{Rollout, WorkloadSpec};
 use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Encode};
@@ -141,7 +140,7 @@ impl Catalogue {
             return Some(orphan.clone());
         }
         if authority.is_revoked(&orphan.id().author) {
-            drop_record(ctx, orphan.id());
+            ctx.drop_record(orphan.id());
         }
         self.orphans.remove(name);
         None

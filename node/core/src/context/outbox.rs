@@ -7,8 +7,8 @@ use crate::io::{BatchId, CommandId, Output, Write};
 use crate::letter::Letter;
 use crate::message::LeaseRequest;
 use crate::voting::Vote;
-use orbweave_model::{Hash, NodeId, SlotRange, WorkloadName};
-use orbweave_state::record::RecordKind;
+use orbweave_model::{Hash, NodeId, SlotRange, WorkloadName, wire};
+use orbweave_state::record::{RecordId, RecordKind};
 use std::collections::{BTreeMap, VecDeque};
 
 /// What happens once a record is durable.
@@ -144,6 +144,11 @@ impl Context {
     /// Writes with the next batch.
     pub fn write(&mut self, write: Write) {
         self.outbox.writes.push(write);
+    }
+
+    /// Removes a record from the disk with the next batch.
+    pub fn drop_record(&mut self, id: &RecordId) {
+        self.write(Write::DropRecord { key: wire::encode(id) });
     }
 
     /// Whether the next batch has anything to write.

@@ -1,16 +1,19 @@
-//! Types through which drivers and the simulator use replicated data: errors, object transfers and reports.
+//! The types of replicated data: its records and messages, and the errors, object transfers and reports through
+//! which drivers and the simulator use it.
 
 mod error;
+pub(crate) mod extension;
 mod objects;
 mod report;
+pub(crate) mod roster;
 
-pub use crate::protocol::roster::VoterOrder;
 pub use error::StoreError;
 pub use objects::{FetchOutcome, ObjectFetch, UploadQuorum};
 pub use report::{
     ChangeReport, GroupKind, GroupReport, Health, Obstacle, Risk, RiskKind, StoreUsage, VoterReport,
     VoterState,
 };
+pub use roster::VoterOrder;
 
 use crate::io::CommandId;
 use crate::register::StoreOutcome;

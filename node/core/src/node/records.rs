@@ -8,7 +8,7 @@ use crate::event::{Event, EventKind};
 use crate::io::Output;
 use crate::message::Message;
 use crate::protocol::body::{self, NodeBody};
-use crate::protocol::roster::{has_support, with_support};
+use crate::protocol::support::{has_support, with_support};
 use crate::records::{Merged, Staged, View, order};
 use crate::summary::Summary;
 use orbweave_model::plant::{self, Plant};

@@ -2,6 +2,7 @@
 
 use crate::catalogue::Desired;
 use crate::context::Context;
+use crate::durability::extension::Standing;
 use crate::durability::{FetchOutcome, StoreEvent};
 use crate::exclusive::{Change, Exclusive};
 use crate::io::{CommandId, Output};
@@ -9,10 +10,10 @@ use crate::letter::Letter;
 use crate::links::Links;
 use crate::node::Node;
 use crate::node::voters::{Members, Sources, output, short_output, sources};
-use crate::protocol::extension::Standing;
 use crate::register::{STORE_BYTES, StoreRequest};
 use crate::registers::view::{Others, Since, Terms, View, Voters};
-use crate::registers::{Copied, Registers, StoreOutput};
+use crate::registers::{Registers, StoreOutput};
+use crate::replica::plan::Copied;
 use crate::voters::repaired_now;
 use crate::{migration, object};
 use orbweave_model::{NodeId, Resources, WorkloadName};

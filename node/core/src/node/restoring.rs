@@ -4,7 +4,7 @@ use crate::catalogue::CatchUp;
 use crate::io::Output;
 use crate::node::Node;
 use crate::protocol::body::NodeBody;
-use crate::records::{drop_record, order};
+use crate::records::order;
 use crate::workload::WorkloadSpec;
 use orbweave_model::plant::{self, Plant};
 use orbweave_model::{MeshId, NodeId, PublicKey, WorkloadName};
@@ -61,7 +61,7 @@ impl Node {
         }
         for record in others.into_iter().chain(workloads) {
             if moved.contains(&record.id().author) && record.id().kind.scope() == Scope::Zone {
-                drop_record(&mut self.ctx, record.id());
+                self.ctx.drop_record(record.id());
                 continue;
             }
             if plant::on(Plant::DeletionForgotten)
@@ -77,7 +77,7 @@ impl Node {
             self.with_catalogue(|catalogue, ctx, view| catalogue.review_workload(ctx, view, &name));
         }
         self.catalogue.mark_restored();
-        self.catalogue.catch_up = self.initial_catch_up();
+        self.catalogue.set_catch_up(self.initial_catch_up());
     }
 
     fn initial_catch_up(&self) -> CatchUp {
@@ -94,8 +94,8 @@ impl Node {
     /// A reconciliation with a peer has finished.
     pub(crate) fn on_reconciled(&mut self, peer: NodeId) {
         // A node on scheduled links has only some of the workloads.
-        if self.catalogue.catch_up != CatchUp::Done && !self.links.is_scheduled(peer) {
-            self.catalogue.catch_up = CatchUp::Done;
+        if self.catalogue.catch_up() != CatchUp::Done && !self.links.is_scheduled(peer) {
+            self.catalogue.set_catch_up(CatchUp::Done);
             self.ctx.emit(Output::RoutesChanged);
         }
     }
@@ -103,7 +103,7 @@ impl Node {
     /// Whether this node knows the mesh's workloads. Until then an unknown route may still exist.
     #[doc(hidden)]
     pub fn has_caught_up(&self) -> bool {
-        match self.catalogue.catch_up {
+        match self.catalogue.catch_up() {
             CatchUp::Pending => false,
             CatchUp::Until(deadline) => self.ctx.now.mono >= deadline,
             CatchUp::Done => true,

@@ -5,7 +5,6 @@ use crate::cordon::Cordon;
 use crate::io::Output;
 use crate::node::Node;
 use crate::quota::Quota;
-use crate::records::drop_record;
 use crate::secrets::Secret;
 use orbweave_model::{NodeId, PublicKey, WorkloadName};
 use orbweave_state::record::{Record, RecordKind};
@@ -29,7 +28,7 @@ impl Node {
             let known = id.key.parse().ok().filter(|name| self.catalogue.is_orphan(name));
             let orphan = known.and_then(|name| self.catalogue.workloads().get(&name));
             if orphan.is_none_or(|orphan| *orphan.record.id() != id) {
-                drop_record(&mut self.ctx, &id);
+                self.ctx.drop_record(&id);
             }
             self.unindex(&id);
         }

@@ -5,11 +5,11 @@ mod members;
 
 use crate::context::Context;
 use crate::durability::VoterOrder;
+use crate::durability::extension::Extension;
+use crate::durability::roster::Roster;
 use crate::io::Output;
 use crate::message::Message;
 use crate::node::Node;
-use crate::protocol::extension::Extension;
-use crate::protocol::roster::Roster;
 use crate::voters::view::{Local, Seen};
 use crate::voting::Votes;
 use orbweave_model::{NodeId, WorkloadName, limit, wire};

@@ -6,7 +6,7 @@ use crate::claim::Claim;
 use crate::messaging::Topics;
 use crate::node_info::{Life, NodeInfo};
 use crate::protocol::register::StoreVoters;
-use crate::protocol::roster::has_support;
+use crate::protocol::support::has_support;
 use crate::workload::{SpecError, WorkloadOptions, WorkloadSpec};
 use orbweave_model::Hash;
 use orbweave_model::uses::Uses;

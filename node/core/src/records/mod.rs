@@ -255,7 +255,7 @@ impl Records {
         if stays {
             self.kept.insert(record.id().clone(), record.clone());
         } else {
-            drop_record(ctx, record.id());
+            ctx.drop_record(record.id());
         }
     }
 
@@ -277,7 +277,7 @@ impl Records {
     /// A key was revoked: none of its records is taken any more. Those that held are returned.
     pub fn bar(&mut self, ctx: &mut Context, key: PublicKey) -> Vec<RecordId> {
         for (id, _) in self.kept.extract_if(.., |id, _| id.author == key) {
-            drop_record(ctx, &id);
+            ctx.drop_record(&id);
         }
         self.store.bar(key)
     }
@@ -294,11 +294,6 @@ fn order_of(record: &Record) -> Order {
 
 fn write(ctx: &mut Context, record: &Record) {
     ctx.write(Write::PutRecord { key: wire::encode(record.id()), value: record.bytes().to_vec() });
-}
-
-/// Removes a record from the disk.
-pub(crate) fn drop_record(ctx: &mut Context, id: &RecordId) {
-    ctx.write(Write::DropRecord { key: wire::encode(id) });
 }
 
 #[cfg(test)]

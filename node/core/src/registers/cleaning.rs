@@ -1,10 +1,10 @@
 //! What is deleted goes: first all voters hold the deletion, then each forgets the register. A value whose
 //! time is over is deleted the same way.
 
-use super::replica::ballot_at;
 use super::view::View;
 use super::{Register, Registers};
 use crate::context::Context;
+use crate::replica::ballot_at;
 use std::time::Duration;
 
 /// How often it is looked for what is deleted.

@@ -2,10 +2,10 @@
 
 mod object;
 
-use super::replica::ENTRY_BYTES;
 use super::view::Terms;
 use crate::durability::StoreError::{self, Refused};
 use crate::register::{Ballot, Content, ForwardedTask, KEY_BYTES_MAX, VALUE_BYTES_MAX, WRITERS_MAX};
+use crate::replica::ENTRY_BYTES;
 use minicbor::bytes::ByteVec;
 use orbweave_model::Wall;
 

@@ -8,7 +8,6 @@
 use super::commands::{Asker, Task, indeterminate};
 use super::draft::{Act, Piece, Work};
 use super::proposing::TASKS_MAX;
-use super::replica::ballot_at;
 use super::round::Stage;
 use super::view::{View, Voters};
 use super::{Register, Registers, is_current, place};
@@ -16,6 +15,7 @@ use crate::context::Context;
 use crate::durability::StoreError::Indeterminate;
 use crate::object::ObjectChange;
 use crate::register::{Ballot, ForwardedTask, Place, RegisterBody};
+use crate::replica::ballot_at;
 use orbweave_model::{Mono, NodeId, WorkloadName};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;

@@ -1,5 +1,5 @@
 //! Stores that the replicas of a workload share. Each key is a register of its own: any node that runs the
-//! workload reads and writes it through most of the workload's [voters](replica), without a leader
+//! workload reads and writes it through most of the workload's [voters](crate::replica), without a leader
 //! (CASPaxos, Rystsov 2018). All operations on one key are linearizable.
 //!
 //! # Contract
@@ -23,24 +23,24 @@ mod copying;
 mod draft;
 mod forwarding;
 mod listing;
-mod post;
 mod proposals;
 mod proposing;
-mod replica;
 mod round;
 pub(crate) mod view;
 mod voting;
 
-pub(crate) use copying::{Copied, CopyPlan, Goal};
 pub use voting::STORE_ENTRIES;
 
 use crate::context::Context;
 use crate::durability::StoreEvent;
+use crate::durability::extension::Extension;
+use crate::durability::roster::Usage;
 use crate::exclusive::Change;
 use crate::io::{BatchId, CommandId};
-use crate::protocol::extension::Extension;
-use crate::protocol::roster::Usage;
 use crate::register::{Place, RegisterBody, RegisterMessage, StoreOperation, StoreOutcome, StoreRequest};
+use crate::replica::plan::Copied;
+use crate::replica::post::Post;
+use crate::replica::{self, Replica};
 use batching::Batching;
 use commands::Commands;
 use copying::{Copying, Sessions};
@@ -48,10 +48,8 @@ use draft::{Act, Work};
 use forwarding::Coordinators;
 use listing::Listing;
 use orbweave_model::{Mono, NodeId, UploadId, Wall, WorkloadName};
-use post::Post;
 use proposals::Proposals;
 use rand::Rng;
-use replica::Replica;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 use view::{Since, View};

@@ -2,12 +2,12 @@
 
 use super::Register;
 use super::commands::Task;
-use super::replica::ballot_at;
 use super::round::{Round, Stage};
 use super::view::Voters;
 use crate::context::Context;
 use crate::exclusive::Change;
 use crate::register::{Ballot, Content};
+use crate::replica::ballot_at;
 use orbweave_model::{Mono, NodeId, WorkloadName};
 use rand::Rng;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

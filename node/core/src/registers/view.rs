@@ -1,7 +1,7 @@
 //! What registers ask of the rest of the node. They read it, and change nothing of it.
 
+use crate::durability::extension::Standing;
 use crate::exclusive::Change;
-use crate::protocol::extension::Standing;
 use orbweave_model::{NodeId, Wall, WorkloadName};
 use std::time::Duration;
 

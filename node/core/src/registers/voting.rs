@@ -2,15 +2,13 @@
 
 use super::Registers;
 use super::is_current;
-use super::replica::{Key, Replica};
 use super::view::{Since, View};
 use crate::context::Context;
 use crate::entry::{Entry, StoreEntry};
 use crate::io::{BatchId, Write};
 use crate::object::{self, CONTAINER_BYTES_MAX};
-use crate::register::{
-    Ballot, Content, KEY_BYTES_MAX, Place, RegisterBody, RegisterEntry, VALUE_BYTES_MAX, WRITERS_MAX,
-};
+use crate::register::{Ballot, Content, KEY_BYTES_MAX, Place, RegisterBody, RegisterEntry};
+use crate::replica::{Key, Replica, is_sound};
 use orbweave_model::{NodeId, WorkloadName, wire};
 
 /// What a store may hold beyond its size: writes that were on their way together.
@@ -131,12 +129,6 @@ impl Registers {
             }
         }
     }
-}
-
-/// Whether a content is within bounds.
-pub(super) fn is_sound(content: &Content) -> bool {
-    content.marks.len() <= WRITERS_MAX
-        && content.value.as_ref().is_none_or(|value| value.len() <= VALUE_BYTES_MAX)
 }
 
 pub(super) fn put_promise(workload: &WorkloadName, ballot: u64) -> Write {

@@ -6,7 +6,7 @@ use super::view::Group;
 use crate::common::Quorum;
 use crate::context::Context;
 use crate::durability::COPIES;
-use crate::protocol::roster::{Acceptance, Election, Round};
+use crate::durability::roster::{Acceptance, Election, Round};
 use orbweave_model::{Mono, NodeId};
 use std::time::Duration;
 

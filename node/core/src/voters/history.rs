@@ -5,9 +5,9 @@
 use super::view::Seen;
 use crate::common::Quorum;
 use crate::context::Context;
+use crate::durability::roster::{Decision, EARLIER_MAX, Round};
 use crate::exclusive::{Change, Exclusive};
 use crate::leases::sealed_for;
-use crate::protocol::roster::{Decision, EARLIER_MAX, Round};
 use orbweave_model::{NodeId, Signature, WorkloadName, wire};
 use std::collections::BTreeMap;
 

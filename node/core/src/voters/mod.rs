@@ -23,10 +23,10 @@ pub(crate) use planning::{first_voters, repaired_now};
 pub(crate) use remote::RemoteVoters;
 
 use crate::context::Context;
+use crate::durability::roster::{CopyProgress, EARLIER_MAX, HISTORY_MAX, Roster, USAGES_MAX, Usage};
 use crate::durability::{MAINTENANCE_TIME, Obstacle, REPLACE_AFTER, VoterOrder};
 use crate::exclusive::{Change, Exclusive};
-use crate::protocol::roster::{CopyProgress, EARLIER_MAX, HISTORY_MAX, Roster, USAGES_MAX, Usage};
-use crate::registers::CopyPlan;
+use crate::replica::plan::CopyPlan;
 use history::History;
 use orbweave_model::{Mono, NodeId, WorkloadName, wire};
 use orbweave_state::record::RecordKind;

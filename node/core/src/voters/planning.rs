@@ -106,7 +106,9 @@ fn repaired(
     let crowded =
         (1..current.len()).rfind(|i| current[..*i].iter().any(|n| zone_of(n) == zone_of(&current[*i])));
     let is_stores = group.since.is_some();
-    let spreads = || is_stores && (group.across_zones || !nodes.has_large_zone());
+    // Voters that span zones keep doing so, although a zone has three nodes while one is being replaced.
+    let spans = current.iter().filter_map(zone_of).collect::<BTreeSet<_>>().len() > 1;
+    let spreads = || is_stores && (group.across_zones || spans || !nodes.has_large_zone());
     let crowded = crowded.filter(|_| !is_pinned && waits.is_none() && spreads());
     if leaving.is_none() && !grows && crowded.is_none() {
         return waits.map_or(Ok(None), Err);
@@ -138,7 +140,7 @@ fn repaired(
 }
 
 /// Key-value stores are in memory. Objects are not.
-fn memory_of(usage: &[crate::protocol::roster::Usage]) -> u64 {
+fn memory_of(usage: &[crate::durability::roster::Usage]) -> u64 {
     let stores = usage.iter().filter(|usage| crate::object::container_of(&usage.store).is_none());
     stores.fold(0, |bytes, usage| bytes.saturating_add(usage.bytes))
 }

@@ -3,11 +3,11 @@
 use super::Voters;
 use super::view::{Group, Reach};
 use crate::common::Quorum;
+use crate::durability::roster::Usage;
 use crate::durability::{
     COPIES, ChangeReport, GroupKind, GroupReport, Health, Obstacle, Risk, RiskKind, StoreUsage, VoterReport,
     VoterState,
 };
-use crate::protocol::roster::Usage;
 use orbweave_model::{Mono, Namespace, NodeId};
 
 impl Group<'_> {

@@ -2,9 +2,9 @@
 
 use super::view::Group;
 use crate::common::Quorum;
+use crate::durability::extension::Standing;
 use crate::exclusive::Change;
-use crate::protocol::extension::Standing;
-use crate::registers::{CopyPlan, Goal};
+use crate::replica::plan::{CopyPlan, Goal};
 use orbweave_model::NodeId;
 
 impl Group<'_> {

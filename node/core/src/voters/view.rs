@@ -2,10 +2,10 @@
 
 use crate::common::Quorum;
 use crate::durability::VoterOrder;
+use crate::durability::roster::{CopyProgress, Decision, Roster, Usage};
 use crate::exclusive::{Change, Exclusive};
 use crate::leases::Tenure;
 use crate::node_info::{Life, NodeInfo};
-use crate::protocol::roster::{CopyProgress, Decision, Roster, Usage};
 use crate::voting::Votes;
 use orbweave_model::{Labels, NodeId, Wall, WorkloadName};
 use std::collections::{BTreeMap, BTreeSet};

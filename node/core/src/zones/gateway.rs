@@ -12,7 +12,7 @@ use super::{Gateway, Zones};
 use crate::context::Context;
 use crate::io::Output;
 use crate::message::Message;
-use crate::protocol::roster::with_support;
+use crate::protocol::support::with_support;
 use crate::summary::{NAMED_MAX, Office, Summary};
 use minicbor::bytes::ByteVec;
 use orbweave_model::{Mono, NodeId, SlotRange, WorkloadName};

@@ -1,12 +1,12 @@
 //! Replicated data as drivers and the simulator use it.
 
 use super::members::{Members, sources};
+use crate::durability::roster::Usage;
 use crate::durability::{COPIES, FetchOutcome, GroupReport, Risk, StoreEvent, StoreUsage, UploadQuorum};
 use crate::exclusive::Exclusive;
 use crate::io::CommandId;
 use crate::node::Node;
 use crate::object;
-use crate::protocol::roster::Usage;
 use crate::register::{STORE_BYTES, StoreRequest};
 use crate::voters::view::{Group, Nodes};
 use crate::{migration, voters};

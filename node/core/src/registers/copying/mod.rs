@@ -1,34 +1,32 @@
 //! Copies a workload's stores from its voters while they serve.
 //!
-//! Each [source](source) lists its keys, and then the keys written since. This node fetches the registers that it
-//! lacks, and the [bytes of objects](objects). A future voter does so ahead of the switch, so that only the last
+//! Each [source](Source) lists its keys, and then the keys written since. This node fetches the registers that it
+//! lacks, and the [bytes of objects](Objects). A future voter does so ahead of the switch, so that only the last
 //! writes are left when the previous voters seal. It may vote once it has the final state of a majority of them,
 //! or of one voter that has joined the new set.
 //!
 //! A copied register is not an accepted one. Unless a majority of the previous voters listed its ballot, it gets
 //! a ballot that no other node has, so that the next read writes it back before it trusts it.
 
-mod objects;
 mod serving;
-mod source;
 mod steps;
 
 pub(super) use serving::Sessions;
 
-use super::replica::{Key, Replica, size};
 use super::voting::put;
 use crate::common::Quorum;
 use crate::context::Context;
-use crate::exclusive::Change;
+use crate::durability::extension::Standing;
+use crate::durability::roster::CopyProgress;
 use crate::io::BatchId;
-use crate::protocol::extension::Standing;
-use crate::protocol::roster::CopyProgress;
-use crate::register::{Ballot, Content, RegisterEntry, STORE_BYTES_MAX};
-use objects::Objects;
+use crate::register::{Ballot, RegisterEntry, STORE_BYTES_MAX};
+use crate::replica::objects::Objects;
+use crate::replica::plan::{CopyPlan, Goal, Stash};
+use crate::replica::source::Source;
+use crate::replica::{Key, Replica, size};
 use orbweave_model::plant::HandoverDefect;
 use orbweave_model::uses::STORES_MAX;
-use orbweave_model::{Mono, NodeId, Wall};
-use source::Source;
+use orbweave_model::{Mono, NodeId};
 use std::collections::{BTreeMap, VecDeque};
 
 /// Copied bytes that may wait for the disk before more are requested.
@@ -39,50 +37,6 @@ const REPLICA_BYTES_MAX: u64 = STORE_BYTES_MAX * 2 * STORES_MAX as u64;
 const SOURCES_MAX: usize = u16::BITS as usize;
 /// The range of the offset that makes an unconfirmed ballot unique.
 const OFFSET_MAX: u64 = 1 << 24;
-
-/// What to copy, and from where.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct CopyPlan {
-    pub since: Wall,
-    /// The voter set to copy from, and its members.
-    pub base: (Change, Vec<NodeId>),
-    pub goal: Goal,
-    /// The local replica is that of a voter of the base set.
-    pub keeps_own: bool,
-    /// This node has sealed the base set, and its own state counts towards the majority.
-    pub counts_itself: bool,
-    /// This node may have acknowledged writes that it has forgotten.
-    pub is_lost: bool,
-    /// The nodes to copy from. A released node comes with its standing, once that is final.
-    pub sources: BTreeMap<NodeId, Option<Standing>>,
-    /// The live voters, past and present, which may have the bytes of objects.
-    pub holders: Vec<NodeId>,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Goal {
-    /// Keep up with the base set, which still serves.
-    Prepare,
-    /// Join its successor.
-    Join(Change),
-    /// Vote in the base set again after a loss of memory.
-    Repair,
-    /// Get the writes that this voter missed, while it votes.
-    CatchUp,
-}
-
-/// What a copy has achieved.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Copied {
-    /// Only recent writes are left to copy.
-    Prepared,
-    /// This node may vote in this set.
-    For(Change),
-    CaughtUp,
-}
-
-/// Newer registers than those of the local replica, each with the sources that listed its ballot, as bits.
-type Stash = BTreeMap<Key, (Ballot, Content, u16)>;
 
 #[derive(Debug)]
 pub(super) struct Copying {

@@ -1,13 +1,13 @@
 //! This node as the source of a copy. A session lists all keys once, and then those written since it started.
 
 use crate::context::Context;
+use crate::durability::extension::{CopyMessage, Page, Standing};
 use crate::exclusive::Change;
 use crate::io::BatchId;
-use crate::protocol::extension::{CopyMessage, Page, Standing};
 use crate::registers::Registers;
-use crate::registers::replica::{Key, Replica};
 use crate::registers::view::View;
 use crate::registers::voting::entry;
+use crate::replica::{Key, Replica};
 use orbweave_model::{Mono, NodeId, WorkloadName};
 use rand::Rng;
 use std::collections::{BTreeMap, BTreeSet};

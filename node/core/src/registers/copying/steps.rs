@@ -1,19 +1,20 @@
 //! The steps of a copy: messages from its sources, the requests that follow, and its end.
 
-use super::objects::{self, Objects};
-use super::source::{self, Source};
-use super::{Copied, CopyPlan, Copying, Goal, OFFSET_MAX, SOURCES_MAX, UNSYNCED_BYTES_MAX};
+use super::{Copying, OFFSET_MAX, SOURCES_MAX, UNSYNCED_BYTES_MAX};
 use crate::common::Quorum;
 use crate::context::Context;
+use crate::durability::extension::{CopyMessage, Page};
+use crate::durability::roster::CopyProgress;
 use crate::durability::{FetchOutcome, StoreEvent};
 use crate::io::{BatchId, Write};
-use crate::protocol::extension::{CopyMessage, Page};
-use crate::protocol::roster::CopyProgress;
 use crate::register::{Ballot, RegisterEntry};
 use crate::registers::Registers;
-use crate::registers::replica::{Key, Replica};
 use crate::registers::view::View;
 use crate::registers::voting::{disk_key, put, put_promise};
+use crate::replica::objects::{self, Objects};
+use crate::replica::plan::{Copied, CopyPlan, Goal};
+use crate::replica::source::{self, Source};
+use crate::replica::{Key, Replica};
 use orbweave_model::plant::HandoverDefect;
 use orbweave_model::{NodeId, WorkloadName};
 use rand::RngExt;

@@ -3,14 +3,15 @@
 
 use super::history::{Call, Op, check};
 use crate::context::Context;
+use crate::durability::extension::{Extension, Standing};
 use crate::durability::{FetchOutcome, StoreError, StoreEvent};
 use crate::exclusive::Change;
 use crate::io::{BatchId, CommandId, Output, Write};
 use crate::letter::Letter;
-use crate::protocol::extension::{Extension, Standing};
 use crate::register::{StoreOperation, StoreOutcome, StoreRequest};
+use crate::registers::Registers;
 use crate::registers::view::{Others, Since, Terms, View, Voters};
-use crate::registers::{CopyPlan, Goal, Registers};
+use crate::replica::plan::{CopyPlan, Goal};
 use crate::testing::Papers;
 use orbweave_model::{NodeId, Wall, WorkloadName, limit, wire};
 use rand::{RngExt, SeedableRng};

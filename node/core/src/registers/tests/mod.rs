@@ -6,7 +6,7 @@ mod history;
 mod objects;
 
 use crate::register::Ballot;
-use crate::registers::replica::{Replica, ballot_at};
+use crate::replica::{Replica, ballot_at};
 use bench::Bench;
 use history::Op;
 use orbweave_model::Wall;

@@ -1,10 +1,10 @@
 //! Messages to other nodes, together in one letter each, and to this node itself. What speaks of something
 //! durable waits for the disk.
 
-use super::replica::Answer;
+use crate::durability::extension::{CopyMessage, Extension};
 use crate::io::BatchId;
-use crate::protocol::extension::{CopyMessage, Extension};
 use crate::register::{Content, RegisterAct, RegisterBody, RegisterMessage, RegisterPiece};
+use crate::replica::Answer;
 use orbweave_model::{NodeId, WorkloadName};
 use std::collections::{BTreeMap, VecDeque};
 
@@ -15,7 +15,7 @@ const REQUEST_BYTES: usize = 160;
 const ANSWER_BYTES: usize = 32;
 
 #[derive(Debug, Default)]
-pub(super) struct Post {
+pub(crate) struct Post {
     to: BTreeMap<NodeId, VecDeque<RegisterMessage>>,
     own: VecDeque<RegisterMessage>,
     /// Answers, by the batch that makes them true.

@@ -6,10 +6,14 @@
 //! promises that are further ahead are written down ([`Replica::reserve`]).
 
 mod copies;
+pub(crate) mod objects;
+pub(crate) mod plan;
+pub(crate) mod post;
+pub(crate) mod source;
 
 use crate::io::BatchId;
 use crate::object;
-use crate::register::{Ballot, Content, RegisterBody, RegisterEntry};
+use crate::register::{Ballot, Content, RegisterBody, RegisterEntry, VALUE_BYTES_MAX, WRITERS_MAX};
 use orbweave_model::Wall;
 use orbweave_model::plant::{self, Plant};
 use orbweave_model::uses::STORES_MAX;
@@ -27,7 +31,7 @@ const RESERVED_AHEAD: u64 = 1_000_000;
 /// How far above a ballot the one may be that is promised with it.
 const NEXT_AHEAD_MAX: u64 = 1_000;
 /// What an entry takes beside its bytes.
-pub(super) const ENTRY_BYTES: usize = 64;
+pub(crate) const ENTRY_BYTES: usize = 64;
 /// What it takes in memory beyond that: ballots, marks, allocations and its place in the tree.
 const OVERHEAD_BYTES: u64 = 256;
 /// What each mark takes in a letter, and the names of a register.
@@ -38,10 +42,10 @@ const PAGE_KEYS_MAX: usize = 1_000;
 const PAGE_BYTES_MAX: usize = 256 * 1024;
 
 /// The store and the key.
-pub(super) type Key = (String, String);
+pub(crate) type Key = (String, String);
 
 /// A time as a ballot.
-pub(super) fn ballot_at(wall: Wall) -> u64 {
+pub(crate) fn ballot_at(wall: Wall) -> u64 {
     wall.0.saturating_mul(1_000)
 }
 
@@ -58,7 +62,7 @@ struct Register {
 }
 
 /// A register that was written, as a copy sees it.
-pub(super) struct Held<'a> {
+pub(crate) struct Held<'a> {
     pub ballot: Ballot,
     pub content: &'a Content,
     pub written_in: BatchId,
@@ -80,7 +84,7 @@ struct Size {
 
 /// The registers of one workload.
 #[derive(Debug)]
-pub(super) struct Replica {
+pub(crate) struct Replica {
     registers: BTreeMap<Key, Register>,
     /// No lower ballot is taken part in, whatever the register.
     floor: Ballot,
@@ -94,7 +98,7 @@ pub(super) struct Replica {
 }
 
 /// An answer, and the batch after which it holds.
-pub(super) type Answer = (RegisterBody, BatchId);
+pub(crate) type Answer = (RegisterBody, BatchId);
 
 impl Replica {
     /// Of a node that started at this time.
@@ -370,6 +374,12 @@ fn wire_bytes(key: &Key, content: &Content) -> u64 {
 }
 
 /// The size of a register in a key-value store.
-pub(super) fn size((_, key): &Key, content: &Content) -> u64 {
+pub(crate) fn size((_, key): &Key, content: &Content) -> u64 {
     (key.len() + content.value.as_ref().map_or(0, |value| value.len()) + ENTRY_BYTES) as u64
+}
+
+/// Whether a content is within bounds.
+pub(crate) fn is_sound(content: &Content) -> bool {
+    content.marks.len() <= WRITERS_MAX
+        && content.value.as_ref().is_none_or(|value| value.len() <= VALUE_BYTES_MAX)
 }

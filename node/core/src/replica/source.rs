@@ -1,28 +1,28 @@
 //! The progress of a copy from one voter: the page of keys being worked on, and the request in flight.
 
-use super::{CopyPlan, Goal};
+use super::is_sound;
+use super::plan::{CopyPlan, Goal};
 use crate::context::Context;
+use crate::durability::extension::{CopyMessage, Page, Standing};
 use crate::object;
-use crate::protocol::extension::{CopyMessage, Page, Standing};
 use crate::register::{Ballot, KEY_BYTES_MAX, RegisterBody, RegisterEntry};
-use crate::registers::post::Post;
-use crate::registers::replica::{Key, size};
-use crate::registers::voting::is_sound;
+use crate::replica::post::Post;
+use crate::replica::{Key, size};
 use orbweave_model::{Mono, NodeId, WorkloadName};
 use rand::Rng;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// Between two requests for recent writes, and the same while writes are paused.
-pub(super) const POLL: Duration = Duration::from_millis(200);
-pub(super) const POLL_SOON: Duration = Duration::from_millis(10);
+pub(crate) const POLL: Duration = Duration::from_millis(200);
+pub(crate) const POLL_SOON: Duration = Duration::from_millis(10);
 /// Limits of the timeout of a request. It follows the time that responses take.
 const TIMEOUT: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(8));
 /// The registers of one request, beyond the first.
 const FETCH_BYTES_MAX: u64 = 256 * 1024;
 
 #[derive(Debug)]
-pub(super) struct Source {
+pub(crate) struct Source {
     /// Identifies it in the marks of registers.
     pub bit: u16,
     pub session: u64,

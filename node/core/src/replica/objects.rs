@@ -1,11 +1,11 @@
 //! The bytes of objects during a copy. A pass fetches every object that the indexes list when it starts.
 
-use super::{CopyPlan, Stash};
+use super::plan::{CopyPlan, Stash};
 use crate::common::{Backoff, Quorum};
 use crate::context::Context;
 use crate::durability::{FetchOutcome, ObjectFetch};
 use crate::object::{self, ObjectEntry, Version};
-use crate::registers::replica::{Key, Replica};
+use crate::replica::{Key, Replica};
 use orbweave_model::{Mono, UploadId, WorkloadName};
 use rand::Rng;
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,7 +25,7 @@ const PAUSE: (Duration, Duration) = (Duration::from_millis(200), Duration::from_
 type Local<'a> = (&'a Replica, &'a Stash);
 
 #[derive(Debug, Default)]
-pub(super) struct Objects {
+pub(crate) struct Objects {
     /// Uploads that are on this node's disk, or lost.
     settled: BTreeSet<UploadId>,
     lost: Vec<(Key, UploadId)>,
@@ -166,7 +166,7 @@ impl Objects {
 }
 
 /// How many lost objects have been neither replaced nor deleted since.
-pub(super) fn still_listed(lost: &[(Key, UploadId)], replica: &Replica) -> u64 {
+pub(crate) fn still_listed(lost: &[(Key, UploadId)], replica: &Replica) -> u64 {
     let stash = BTreeMap::new();
     let is_listed = |(key, upload): &&(Key, UploadId)| {
         current((replica, &stash), key).is_some_and(|version| version.upload == *upload)

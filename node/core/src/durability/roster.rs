@@ -1,6 +1,5 @@
 //! The records through which voters choose their successors.
 
-use crate::common::joined;
 use crate::exclusive::{Change, Successors, VOTERS_MAX};
 use crate::node_info::Life;
 use minicbor::{Decode, Encode};
@@ -151,25 +150,6 @@ impl Roster {
     }
 }
 
-/// A key in node records and summaries. Its author takes part in elections and incremental copies.
-#[derive(Encode, Decode)]
-#[cbor(map)]
-struct Support {
-    #[n(13)]
-    has_rosters: Option<bool>,
-}
-
-/// Adds that key to the body of a node record or summary.
-pub(crate) fn with_support(body: &[u8]) -> Vec<u8> {
-    joined(body, &wire::encode(&Support { has_rosters: Some(true) }))
-}
-
-/// Whether such a body has it.
-pub(crate) fn has_support(body: &[u8]) -> bool {
-    let support = wire::decode_open::<Support>("a record", body, limit::RECORD_BYTES_MAX);
-    support.is_ok_and(|support| support.has_rosters == Some(true))
-}
-
 /// An operator's request for particular voters: the body of a `VOTER_ORDER` record, whose key is the workload.
 /// The new voters copy the data first. The order lapses when the voter set changes.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -209,6 +189,7 @@ mod tests {
     use super::*;
     use crate::cordon::{Cordon, Service};
     use crate::node_info::NodeInfo;
+    use crate::protocol::support::{has_support, with_support};
     use orbweave_golden::pinned;
 
     #[test]
