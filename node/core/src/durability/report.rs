@@ -149,4 +149,6 @@ pub enum RiskKind {
     Quorum,
     /// A quorum remains, but the node's copy is being moved to another node.
     Moving,
+    /// No quorum is reachable from here, so the node may have become a voter unseen.
+    Unknown,
 }

@@ -124,6 +124,13 @@ impl Voters {
         let risk = |kind, obstacle| Some(Risk { workload: group.name.clone(), kind, obstacle });
         let change = self.change(now, group);
         if !voters.contains(&node) {
+            // Cut off from the voters, this node may not know that they have elected the other one.
+            let (own, other) = (group.nodes.member(group.me), group.nodes.member(node));
+            let is_in_sight =
+                other.reach == Reach::Revoked || (group.is_alive(node) && other.zone == own.zone);
+            if change == Err(Obstacle::NoQuorum) && !is_in_sight && !group.previous().contains(&node) {
+                return risk(RiskKind::Unknown, Some(Obstacle::NoQuorum));
+            }
             // An invited node may be elected at any moment, until the voters have seen that it is drained.
             let is_needed = group.previous().contains(&node) || group.is_learner(node);
             return risk(RiskKind::Moving, change.err()).filter(|_| is_needed);

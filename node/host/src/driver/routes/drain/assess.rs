@@ -84,7 +84,7 @@ impl Facts {
             };
             // A previous voter is needed until its successors have copied everything, whatever else is wrong.
             let is_voter = group.voters.iter().any(|voter| voter.node == self.node);
-            let obstacle = obstacle.filter(|_| is_voter);
+            let obstacle = obstacle.filter(|_| is_voter || kind == RiskKind::Unknown);
             let Some(obstacle) = obstacle.filter(|_| kind == RiskKind::Moving) else {
                 view.blockers.push(self.blocker(group, kind, obstacle));
                 continue;
@@ -134,6 +134,9 @@ impl Facts {
         let mut text = match kind {
             RiskKind::OnlyCopy => format!("{workload}: {name} has the only reachable copy"),
             RiskKind::Quorum => format!("{workload}: the voters have no quorum without {name}"),
+            RiskKind::Unknown => {
+                format!("{workload}: no quorum is reachable from here, so {name} may hold a copy by now")
+            }
             RiskKind::Moving => format!("{workload}: moving the copy off {name}"),
         };
         if !unreachable.is_empty() {
