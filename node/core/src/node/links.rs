@@ -2,6 +2,7 @@
 
 use crate::catalogue::Catalogue;
 use crate::context::Context;
+use crate::durability::extension::Extension;
 use crate::event::{Event, EventKind};
 use crate::io::Output;
 use crate::links::view::{Others, View};
@@ -122,9 +123,12 @@ impl Node {
 
     /// Sends this node's record to a peer.
     pub(crate) fn introduce_to(&mut self, peer: NodeId) {
-        if let Some(bytes) = self.records.own(self.ctx.me).and_then(in_a_datagram) {
-            self.ctx.emit(Output::Datagram { to: peer, bytes });
-        }
+        let Some(own) = self.records.own(self.ctx.me) else { return };
+        self.ctx.emit(match in_a_datagram(own) {
+            Some(bytes) => Output::Datagram { to: peer, bytes },
+            // A long table of passes makes it too large for a datagram.
+            None => super::voters::output(peer, &Extension::Record(own.bytes().to_vec().into())),
+        });
     }
 
     pub(crate) fn on_link_down(&mut self, peer: NodeId) {
