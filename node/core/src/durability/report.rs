@@ -140,7 +140,7 @@ pub struct Risk {
     pub obstacle: Option<Obstacle>,
 }
 
-/// What stopping a node would cause.
+/// The consequence of stopping a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RiskKind {
     /// The node has the only reachable copy.

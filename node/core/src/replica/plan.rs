@@ -7,7 +7,7 @@ use crate::register::{Ballot, Content};
 use orbweave_model::{NodeId, Wall};
 use std::collections::BTreeMap;
 
-/// What to copy, and from where.
+/// The goal and the sources of a copy.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct CopyPlan {
     pub since: Wall,
@@ -38,7 +38,7 @@ pub(crate) enum Goal {
     CatchUp,
 }
 
-/// What a copy has achieved.
+/// The result of a copy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Copied {
     /// Only recent writes are left to copy.

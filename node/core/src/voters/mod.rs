@@ -155,7 +155,7 @@ impl Voters {
         self.groups.get(name)?.own.as_ref()?.discarded
     }
 
-    /// What this node has to copy now.
+    /// The copy that this node needs.
     pub fn copy_plan(&self, now: Mono, group: &Group<'_>) -> Option<CopyPlan> {
         let is_behind = self.groups.get(group.name).is_some_and(|state| state.next_catch_up <= now);
         group.copy_plan(self.discarded(group.name), is_behind)

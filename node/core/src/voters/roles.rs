@@ -1,4 +1,4 @@
-//! What this node copies of a workload's stores, and to whom it gives them.
+//! This node's role in copying a workload's stores, as receiver or source.
 
 use super::view::Group;
 use crate::common::Quorum;
@@ -24,7 +24,7 @@ impl Group<'_> {
         Quorum(self.voters.lenders()).is_most(|voter| *voter != self.me && self.can_elect(*voter))
     }
 
-    /// What this node has to copy now. `discarded` is the term whose data it no longer has, and `is_behind`
+    /// The copy that this node needs. `discarded` is the term whose data it no longer has, and `is_behind`
     /// tells that it may have missed writes.
     pub(super) fn copy_plan(&self, discarded: Option<Change>, is_behind: bool) -> Option<CopyPlan> {
         let (me, tenure, current) = (self.me, self.tenure, self.voters.change());

@@ -1,4 +1,4 @@
-//! What the choice of voters sees of the rest of the node.
+//! The inputs to the choice of voters.
 
 use crate::common::Quorum;
 use crate::durability::VoterOrder;

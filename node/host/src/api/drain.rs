@@ -20,7 +20,7 @@ pub struct DrainView {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Blocker {
-    /// What is at risk.
+    /// A description of the risk.
     pub text: String,
     /// What the operator must do. None while the mesh is resolving it.
     #[serde(default, skip_serializing_if = "Option::is_none")]

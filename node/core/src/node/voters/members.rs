@@ -1,4 +1,4 @@
-//! What this node knows about the nodes that are or may become a workload's voters.
+//! This node's view of a workload's voters and of the candidates.
 
 use super::{order_of, seen};
 use crate::catalogue::Catalogue;
