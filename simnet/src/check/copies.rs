@@ -168,17 +168,6 @@ pub(crate) fn has_all_copies(cluster: &Cluster) -> Result<(), String> {
     Ok(())
 }
 
-/// The running voters that lack something after the audit.
-pub(crate) fn lagging_voters(cluster: &Cluster) -> impl Iterator<Item = usize> {
-    let stores = cluster.data.iter().filter(|data| data.is_audited().is_ok()).flat_map(|data| &data.stores);
-    stores.flat_map(|(workload, written)| {
-        let voters = cluster.settled_voters(workload).unwrap_or_default().into_iter();
-        voters.filter(|i| {
-            cluster.hosts[*i].is_up() && holds_all(&cluster.hosts[*i], workload, written).is_err()
-        })
-    })
-}
-
 /// Whether a host's disk has everything that was written once, and the last version of each reused object.
 fn holds_all(host: &Host, workload: &WorkloadName, written: &Written) -> Result<(), String> {
     holds(host, workload, written.acknowledged.keys().copied())?;

@@ -61,7 +61,7 @@ mod yielding;
 pub use allotments::Allotments;
 pub use calm::Calm;
 pub use churn::Churn;
-pub(crate) use copies::{Handover, has_all_copies, lagging_voters};
+pub(crate) use copies::{Handover, has_all_copies};
 pub use dark::Dark;
 pub use deaths::Deaths;
 pub use exclusive::OneAtATime;

@@ -161,6 +161,13 @@ impl Cluster {
             Some((item, ObjectEntry::decode(value.as_deref()).ok()?))
         };
         let index: BTreeMap<Item, ObjectEntry> = index.into_iter().filter_map(decode).collect();
+        if let Some(written) = self.data.as_mut().map(|data| data.written(workload)) {
+            // A write with an unknown outcome may take effect after the audit, which then reads the object again.
+            let current = |item| Some(upload_number(index.get(item)?.current?.upload));
+            let changed =
+                written.last_uploads.iter().filter(|(item, upload)| current(*item) != Some(**upload));
+            written.unread.extend(changed.map(|(item, _)| *item));
+        }
         for upload in
             index.values().filter_map(|entry| entry.current).map(|version| upload_number(version.upload))
         {

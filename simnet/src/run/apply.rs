@@ -33,8 +33,6 @@ pub(super) struct Ledger {
     pub gone: BTreeSet<usize>,
     /// Hosts whose key is revoked.
     pub revoked: BTreeSet<usize>,
-    /// Voters that were restarted to catch up.
-    pub restarted: BTreeSet<usize>,
     /// Hosts that said goodbye, and in which life.
     pub left: BTreeSet<(usize, u32)>,
     /// Gateways that were lost, by a host of their zone.

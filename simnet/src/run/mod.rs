@@ -361,7 +361,6 @@ impl Stage {
                     if now >= insist_at {
                         self.redeploy_refused();
                         self.insist();
-                        self.restart_lagging_voter();
                         insist_at = now + INSIST_EVERY;
                     }
                 }

@@ -68,18 +68,6 @@ impl Stage {
         }
     }
 
-    /// A write that a voter missed without any outage reaches it within an hour, or when it restarts. To save
-    /// that hour, a voter that still lacks keys after the audit is restarted, once.
-    pub(super) fn restart_lagging_voter(&mut self) {
-        let lagging = check::lagging_voters(&self.cluster).find(|i| !self.ledger.restarted.contains(i));
-        if let Some(i) = lagging {
-            self.ledger.restarted.insert(i);
-            self.cluster.data.iter_mut().for_each(|data| data.count("restarts-to-catch-up"));
-            self.cluster.kill(i);
-            self.start(i);
-        }
-    }
-
     /// Whether the operator is done.
     pub(super) fn has_no_pending_action(&self) -> Result<(), String> {
         let Some(action) = self.pending.first() else { return Ok(()) };

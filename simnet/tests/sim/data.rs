@@ -18,6 +18,14 @@ fn replacing_every_machine_loses_nothing_and_pauses_writes_for_under_a_second() 
 }
 
 #[test]
+fn a_voter_gets_the_writes_that_a_lossy_network_dropped() {
+    let scenario = Scenario::parse(include_str!("../../scenarios/data/missed-writes.toml"));
+    let report = Run::of_scenario(scenario.expect("a scenario"), 1).execute();
+    assert_eq!(report.failure(), None, "{report:#?}\n{}", report.story);
+    assert!(figure(&report, "keys-written") > 1_000, "{report:#?}");
+}
+
+#[test]
 fn drawn_drains_losses_and_revocations_end_with_three_copies() {
     let options = FaultOptions { faults_s: 200, ..FaultOptions::default() };
     let run = |seed| {

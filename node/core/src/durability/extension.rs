@@ -21,6 +21,9 @@ pub(crate) enum Extension {
     Ping,
     #[n(19)]
     Pong,
+    /// From one voter of this set to another: the sum of its registers' ballots.
+    #[n(20)]
+    Digest(#[n(0)] WorkloadName, #[n(1)] Change, #[n(2)] u64),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -48,6 +51,9 @@ pub(crate) enum CopyMessage {
     /// The source does not know the session.
     #[n(4)]
     Restart,
+    /// The receiver has finished, so the source can end the session.
+    #[n(5)]
+    Close,
 }
 
 /// Keys of a source: all of them in order, then those written since the session started.
@@ -123,6 +129,8 @@ mod tests {
             ("copy-fetch", copy(CopyMessage::Fetch(vec![key]))),
             ("copy-entries", copy(CopyMessage::Entries(vec![entry]))),
             ("copy-restart", copy(CopyMessage::Restart)),
+            ("copy-close", copy(CopyMessage::Close)),
+            ("digest", Extension::Digest(workload.clone(), Change::default(), 7)),
             ("record", Extension::Record(vec![1, 2].into())),
             ("ping", Extension::Ping),
             ("pong", Extension::Pong),

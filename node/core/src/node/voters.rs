@@ -7,6 +7,7 @@ use crate::context::Context;
 use crate::durability::VoterOrder;
 use crate::durability::extension::Extension;
 use crate::durability::roster::Roster;
+use crate::exclusive::Exclusive;
 use crate::io::Output;
 use crate::message::Message;
 use crate::node::Node;
@@ -34,10 +35,27 @@ impl Node {
             return;
         }
         for name in &touched {
+            self.send_digest(name);
             self.review_group(name);
         }
         self.publish_drafts();
         self.link_remote_voters();
+    }
+
+    /// The current set of a workload's stores, if this node votes in it.
+    fn own_set(&self, name: &WorkloadName) -> Option<Exclusive> {
+        self.store_voters(name).filter(|_| self.votes_on_stores(name)).cloned()
+    }
+
+    fn send_digest(&mut self, name: &WorkloadName) {
+        let Some(set) = self.own_set(name) else { return };
+        let digest = self.registers.digest(name);
+        if self.voters.check_drift(self.ctx.now.mono, name, digest) {
+            let reads_it = |voter: &&NodeId| self.links.is_linked(**voter) && !self.released.contains(voter);
+            for voter in set.lenders().iter().filter(reads_it) {
+                send(&mut self.ctx, *voter, &Extension::Digest(name.clone(), set.change(), digest.sum));
+            }
+        }
     }
 
     fn review_group(&mut self, name: &WorkloadName) {
@@ -116,6 +134,12 @@ impl Node {
             }
             Extension::Ping => send(&mut self.ctx, from, &Extension::Pong),
             Extension::Pong => {}
+            Extension::Digest(name, change, sum) => {
+                if let Some(set) = self.own_set(&name).filter(|set| set.change() == change) {
+                    let digests = (sum, self.registers.digest(&name));
+                    self.voters.on_digest(self.ctx.now.mono, &name, (from, set.lenders()), digests);
+                }
+            }
         }
         false
     }

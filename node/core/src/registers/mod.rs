@@ -40,7 +40,7 @@ use crate::io::{BatchId, CommandId};
 use crate::register::{Place, RegisterBody, RegisterMessage, StoreOperation, StoreOutcome, StoreRequest};
 use crate::replica::plan::Copied;
 use crate::replica::post::Post;
-use crate::replica::{self, Replica};
+use crate::replica::{self, Digest, Replica};
 use batching::Batching;
 use commands::Commands;
 use copying::{Copying, Sessions};
@@ -274,6 +274,10 @@ impl Registers {
             Some(Usage { store: store.strip_suffix(&suffix)?.to_owned(), keys, bytes })
         };
         stores.filter_map(usage).collect()
+    }
+
+    pub fn digest(&self, workload: &WorkloadName) -> Digest {
+        self.replicas.get(workload).map(Replica::digest).unwrap_or_default()
     }
 
     /// The memory that all replicas take.

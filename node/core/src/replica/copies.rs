@@ -70,7 +70,7 @@ impl Replica {
     pub fn remove_unlisted(&mut self, sources: u16) -> Vec<Key> {
         let unlisted = self.registers.extract_if(.., |_, register| register.listed & sources == 0);
         let removed: Vec<(Key, Register)> = unlisted.collect();
-        removed.iter().for_each(|(key, register)| self.free(key, &register.content));
+        removed.iter().for_each(|(key, register)| self.free(key, register));
         removed.into_iter().map(|(key, _)| key).collect()
     }
 

@@ -80,6 +80,16 @@ struct Size {
     memory: u64,
     /// As they count towards what the manifest grants it.
     bytes: u64,
+    /// Its part of the [`Digest`].
+    sum: u64,
+}
+
+/// A summary of the values in a replica.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Digest {
+    /// Of their ballots, which are random in part. It is equal on voters that hold the same.
+    pub sum: u64,
+    pub keys: usize,
 }
 
 /// The registers of one workload.
@@ -137,12 +147,13 @@ impl Replica {
         self.highest = self.highest.max(promised);
         size.values += u64::from(content.value.is_some());
         size.memory += memory(&key, &content);
+        size.sum = size.sum.wrapping_add(summand(ballot, &content));
         match self.registers.get_mut(&key) {
             Some(register) => {
                 let listed = register.listed;
                 let new = Register { promised, ballot, content, written_in, listed, same: 0 };
                 let old = std::mem::replace(register, new);
-                self.free(&key, &old.content);
+                self.free(&key, &old);
             }
             None => {
                 self.registers
@@ -151,8 +162,9 @@ impl Replica {
         }
     }
 
-    fn free(&mut self, key: &Key, content: &Content) {
+    fn free(&mut self, key: &Key, Register { ballot, content, .. }: &Register) {
         if let Some(size) = self.sizes.get_mut(&key.0) {
+            size.sum = size.sum.wrapping_sub(summand(*ballot, content));
             size.bytes = size.bytes.saturating_sub(counted(key, content));
             size.values -= u64::from(content.value.is_some());
             size.memory -= memory(key, content);
@@ -239,7 +251,7 @@ impl Replica {
             return false;
         }
         if let Some(old) = self.registers.remove(key) {
-            self.free(key, &old.content);
+            self.free(key, &old);
         }
         // A message that comes late may not bring back what was there before.
         self.raise(ballot);
@@ -297,7 +309,7 @@ impl Replica {
             self.registers.extract_if(.., |_, register| is_old(register)).collect();
         for (key, register) in old {
             floor = floor.max(register.promised);
-            self.free(&key, &register.content);
+            self.free(&key, &register);
         }
         self.raise(floor);
     }
@@ -340,6 +352,11 @@ impl Replica {
         self.sizes.iter().map(|(store, size)| (store.as_str(), size.values, size.bytes))
     }
 
+    pub fn digest(&self) -> Digest {
+        let sum = self.sizes.values().fold(0, |sum: u64, size| sum.wrapping_add(size.sum));
+        Digest { sum, keys: self.registers.len() }
+    }
+
     pub fn memory(&self) -> u64 {
         self.sizes.values().map(|size| size.memory).sum()
     }
@@ -354,6 +371,11 @@ impl Replica {
 /// Whether a ballot is so far ahead that no honest node chose it.
 fn is_far_ahead(ballot: Ballot, promised: Ballot, wall: Wall) -> bool {
     ballot.0 > ballot_at(wall).max(promised.0).saturating_add(PROMISE_AHEAD)
+}
+
+/// Deletions count for nothing: voters forget them at different times.
+fn summand(ballot: Ballot, content: &Content) -> u64 {
+    if content.value.is_some() { ballot.0 ^ ballot.1 } else { 0 }
 }
 
 /// How much of its store a register takes.

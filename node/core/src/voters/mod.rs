@@ -11,6 +11,7 @@
 //!
 //! Safety rests on the seals alone. The election ensures that the voters never seal for different successors.
 
+mod drift;
 mod election;
 mod history;
 mod planning;
@@ -26,7 +27,9 @@ use crate::context::Context;
 use crate::durability::roster::{CopyProgress, EARLIER_MAX, HISTORY_MAX, Roster, USAGES_MAX, Usage};
 use crate::durability::{MAINTENANCE_TIME, Obstacle, REPLACE_AFTER, VoterOrder};
 use crate::exclusive::{Change, Exclusive};
+use crate::replica::Digest;
 use crate::replica::plan::CopyPlan;
+use drift::Drift;
 use history::History;
 use orbweave_model::{Mono, NodeId, WorkloadName, wire};
 use orbweave_state::record::RecordKind;
@@ -41,7 +44,8 @@ const RESPONDS_WITHIN: Duration = Duration::from_secs(15);
 const PROGRESSES_WITHIN: Duration = Duration::from_secs(600);
 /// It is the last choice for so long.
 const AVOIDED: Duration = Duration::from_secs(600);
-/// A voter looks for writes that it missed this soon after any voter was unreachable, and this often in any case.
+/// A voter looks for writes that it missed this soon after any voter was unreachable, and this often even if no
+/// [digests](drift) differ.
 const CATCH_UP_AFTER: Duration = Duration::from_secs(2);
 const CATCH_UP_EVERY: (Duration, Duration) = (Duration::from_secs(3_000), Duration::from_secs(4_200));
 /// Between two rosters that differ only in progress, or in sizes.
@@ -80,6 +84,7 @@ struct State {
     campaign: election::Campaign,
     /// When it next looks for writes that it missed. That is at once after a start.
     next_catch_up: Mono,
+    drift: Drift,
     /// The nodes that it deals with in this group. Empty unless it is, was or will be a voter.
     peers: BTreeSet<NodeId>,
     holds_data: bool,
@@ -163,7 +168,30 @@ impl Voters {
 
     pub fn on_caught_up(&mut self, ctx: &mut Context, name: &WorkloadName) {
         if let Some(state) = self.groups.get_mut(name) {
+            state.drift.on_caught_up(ctx.now.mono, state.next_catch_up);
             state.next_catch_up = ctx.now.mono + ctx.jitter(CATCH_UP_EVERY.0, CATCH_UP_EVERY.1);
+        }
+    }
+
+    /// Schedules a catch-up if digests have differed. Returns whether the local one is to be sent now.
+    pub fn check_drift(&mut self, now: Mono, name: &WorkloadName, own: Digest) -> bool {
+        let Some(state) = self.groups.get_mut(name) else { return false };
+        if state.drift.needs_catch_up(now, own.keys) {
+            state.next_catch_up = state.next_catch_up.min(now);
+        }
+        state.drift.is_due(now, own.sum)
+    }
+
+    /// The digest of one of the current `voters`.
+    pub fn on_digest(
+        &mut self,
+        now: Mono,
+        name: &WorkloadName,
+        (from, voters): (NodeId, &[NodeId]),
+        (theirs, own): (u64, Digest),
+    ) {
+        if let Some(state) = self.groups.get_mut(name) {
+            state.drift.on_digest(now, (from, voters), theirs, own.sum);
         }
     }
 

@@ -46,7 +46,7 @@ const LAST_WRITES: Duration = Duration::from_secs(10);
 pub type Question = Box<dyn FnOnce(&Node) + Send>;
 
 /// What reaches the node's task.
-pub enum Message {
+pub enum ActorInput {
     /// An input.
     Input(Input),
     /// A record that a person hands in, and where the answer goes.
@@ -154,7 +154,7 @@ impl Actor {
     /// An error is why it ended by itself.
     pub async fn run(
         mut self,
-        mut inbox: mpsc::Receiver<Message>,
+        mut inbox: mpsc::Receiver<ActorInput>,
         mut events: mpsc::Receiver<NetEvent>,
     ) -> Result<(), DriverError> {
         let mut ended = Ok(());
@@ -218,22 +218,22 @@ impl Actor {
         ended
     }
 
-    fn take(&mut self, message: Message) {
+    fn take(&mut self, message: ActorInput) {
         match message {
-            Message::Input(input) => self.input(input),
-            Message::Submit(bytes, answer) => {
+            ActorInput::Input(input) => self.input(input),
+            ActorInput::Submit(bytes, answer) => {
                 self.command_count += 1;
                 let id = CommandId(self.command_count);
                 self.commands.insert(id, answer);
                 self.input(Input::Submit { id, bytes });
             }
-            Message::Data(workload, slot, operation, answer) => {
+            ActorInput::Data(workload, slot, operation, answer) => {
                 self.command_count += 1;
                 let id = CommandId(self.command_count);
                 self.operations.insert(id, answer);
                 self.input(Input::Vault { id, workload, slot, operation });
             }
-            Message::Store(operation, answer) => {
+            ActorInput::Store(operation, answer) => {
                 self.command_count += 1;
                 let id = CommandId(self.command_count);
                 self.stores.insert(id, answer);
@@ -243,17 +243,17 @@ impl Actor {
                     None => self.input(Input::Store { id, request: Box::new(request) }),
                 }
             }
-            Message::ObjectFetched(id, outcome) => self.node.object_fetched(self.now(), id, outcome),
-            Message::Publish(publication, publisher) => {
+            ActorInput::ObjectFetched(id, outcome) => self.node.object_fetched(self.now(), id, outcome),
+            ActorInput::Publish(publication, publisher) => {
                 self.command_count += 1;
                 let id = CommandId(self.command_count);
                 self.publishers.insert(id, publisher);
                 self.input(Input::Publish { id, publication });
             }
-            Message::Addresses(addresses) => self.node.set_addresses(self.now(), addresses),
-            Message::HeardIndirectly(peer) => self.node.heard_indirectly(self.now(), peer),
-            Message::Ask(question) => question(&self.node),
-            Message::Stop => {
+            ActorInput::Addresses(addresses) => self.node.set_addresses(self.now(), addresses),
+            ActorInput::HeardIndirectly(peer) => self.node.heard_indirectly(self.now(), peer),
+            ActorInput::Ask(question) => question(&self.node),
+            ActorInput::Stop => {
                 if self.leaving.is_none() {
                     self.leaving = Some(Instant::now() + LEAVE);
                     self.input(Input::Leave);
@@ -323,7 +323,7 @@ impl Actor {
         tokio::spawn(async move {
             match gate.ask_renewal(peer, &addresses).await {
                 Ok(certificate) => {
-                    let _ = inbox.send(Message::Input(Input::Certified { certificate })).await;
+                    let _ = inbox.send(ActorInput::Input(Input::Certified { certificate })).await;
                 }
                 Err(why) => tracing::info!("node {} does not renew our certificate: {why}", peer.short()),
             }
@@ -334,7 +334,7 @@ impl Actor {
         let handle = self.handle.clone();
         tokio::spawn(async move {
             let (id, outcome) = (fetch.id, handle.stores().fetch(fetch).await);
-            let _ = handle.inbox().send(Message::ObjectFetched(id, outcome)).await;
+            let _ = handle.inbox().send(ActorInput::ObjectFetched(id, outcome)).await;
         });
     }
 
@@ -459,9 +459,9 @@ impl Actor {
 }
 
 /// Names used by the parts beside this one.
-pub type Inbox = mpsc::Sender<Message>;
+pub type Inbox = mpsc::Sender<ActorInput>;
 
 /// Tells the node of a frame of a reconciliation.
 pub async fn sync_frame(inbox: &Inbox, id: SyncId, bytes: Vec<u8>) -> bool {
-    inbox.send(Message::Input(Input::Sync { id, bytes })).await.is_ok()
+    inbox.send(ActorInput::Input(Input::Sync { id, bytes })).await.is_ok()
 }

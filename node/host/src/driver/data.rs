@@ -1,6 +1,6 @@
 //! The data of an instance of exclusive work: kept by its voters, and asked for through the node.
 
-use super::actor::{Inbox, Message};
+use super::actor::{ActorInput, Inbox};
 use futures::FutureExt;
 use orbweave_core::vault::{Operation, Outcome};
 use orbweave_model::WorkloadName;
@@ -26,7 +26,7 @@ impl SlotData {
         async move {
             let (answer, answered) = oneshot::channel();
             let gone = || "the node is stopping".to_owned();
-            inbox.send(Message::Data(workload, slot, operation, answer)).await.map_err(|_| gone())?;
+            inbox.send(ActorInput::Data(workload, slot, operation, answer)).await.map_err(|_| gone())?;
             let outcome = answered.await.map_err(|_| gone())??;
             read(outcome).ok_or_else(|| "the answer to something else".to_owned())
         }

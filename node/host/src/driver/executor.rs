@@ -1,7 +1,7 @@
 //! The executor: fetches components, checks, compiles and starts them, and holds
 //! the services that run here.
 
-use super::actor::Message;
+use super::actor::ActorInput;
 use super::data::SlotData;
 use super::disk::room_for;
 use super::handle::NodeHandle;
@@ -61,7 +61,7 @@ impl Executor {
         let handle = self.handle.clone();
         tokio::spawn(async move {
             let outcome = bring(&handle, hash, size, &providers).await;
-            let _ = handle.inbox().send(Message::Input(Input::Blob { hash, outcome })).await;
+            let _ = handle.inbox().send(ActorInput::Input(Input::Blob { hash, outcome })).await;
         });
     }
 
@@ -147,7 +147,7 @@ async fn bring(handle: &NodeHandle, hash: Hash, size: u64, providers: &[NodeId])
 }
 
 async fn report(handle: &NodeHandle, instance: InstanceId, event: ExecutorEvent) {
-    let _ = handle.inbox().send(Message::Input(Input::Executor { instance, event })).await;
+    let _ = handle.inbox().send(ActorInput::Input(Input::Executor { instance, event })).await;
 }
 
 /// The bytes are checked against the release, the compiled code against its MAC.

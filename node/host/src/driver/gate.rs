@@ -2,7 +2,7 @@
 
 pub mod expiry;
 
-use super::actor::{Message, wall_now};
+use super::actor::{ActorInput, wall_now};
 use super::handle::NodeHandle;
 use super::letters;
 use super::network::OTHER_MESH;
@@ -203,7 +203,7 @@ impl Gate for NodeGate {
     fn heard_indirectly(&self, peer: NodeId) {
         if let Some(handle) = self.handle.get() {
             // The network layer repeats this, so a full inbox may drop it.
-            let _ = handle.inbox().try_send(Message::HeardIndirectly(peer));
+            let _ = handle.inbox().try_send(ActorInput::HeardIndirectly(peer));
         }
     }
 
@@ -264,7 +264,7 @@ impl NodeGate {
             && shown.node == peer
         {
             // Where the node is busy the next hello will do.
-            let _ = handle.inbox().try_send(Message::Input(Input::PeerTime { peer, wall: theirs }));
+            let _ = handle.inbox().try_send(ActorInput::Input(Input::PeerTime { peer, wall: theirs }));
         }
     }
 

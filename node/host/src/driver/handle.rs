@@ -3,7 +3,7 @@
 mod backend;
 mod services;
 
-use super::actor::{Inbox, Message, wall_now};
+use super::actor::{ActorInput, Inbox, wall_now};
 use super::beyond::Beyond;
 use super::gate::NodeGate;
 use super::history::History;
@@ -35,7 +35,7 @@ const EVENTS_KEPT: usize = 4_096;
 const LOG_BYTES_KEPT: usize = 32 << 20;
 
 /// What a handle is made of.
-pub struct Parts {
+pub struct HandleParts {
     /// The node.
     pub id: NodeId,
     /// Its mesh.
@@ -73,7 +73,7 @@ pub struct Parts {
 pub struct NodeHandle(Arc<Inner>);
 
 struct Inner {
-    parts: Parts,
+    parts: HandleParts,
     traffic: OnceLock<Arc<Traffic>>,
     routes: ArcSwap<RouteTable>,
     route_version: watch::Sender<u64>,
@@ -92,7 +92,7 @@ struct Inner {
 
 impl NodeHandle {
     /// A handle; the node's task is started by the caller.
-    pub fn new(parts: Parts) -> Self {
+    pub fn new(parts: HandleParts) -> Self {
         let seed = parts.seed;
         let handle = Self(Arc::new(Inner {
             parts,
@@ -330,7 +330,7 @@ impl NodeHandle {
         let question = Box::new(move |node: &Node| {
             let _ = answer.send(question(node));
         });
-        self.inbox().send(Message::Ask(question)).await.ok()?;
+        self.inbox().send(ActorInput::Ask(question)).await.ok()?;
         answered.await.ok()
     }
 

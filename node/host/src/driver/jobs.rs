@@ -5,7 +5,7 @@ mod reading;
 mod ready;
 mod writing;
 
-use super::actor::Message;
+use super::actor::ActorInput;
 use super::disk::room_for;
 use super::executor::load;
 use super::handle::NodeHandle;
@@ -62,7 +62,7 @@ impl Lots {
             let _here = here;
             let (job, number) = (lot.job.clone(), lot.lot);
             let outcome = run(&runtime, &handle, &ready, lot).await;
-            let _ = handle.inbox().send(Message::Input(Input::Lot { job, lot: number, outcome })).await;
+            let _ = handle.inbox().send(ActorInput::Input(Input::Lot { job, lot: number, outcome })).await;
         });
         self.running.insert(key, task.abort_handle());
     }

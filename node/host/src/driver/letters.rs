@@ -1,7 +1,7 @@
 //! Letters between nodes: each has a stream of its own, so that it arrives whole or not at all
 //! and waits for no other.
 
-use super::actor::{Inbox, Message};
+use super::actor::{ActorInput, Inbox};
 use super::shares::Shares;
 use orbweave_core::Input;
 use orbweave_model::{NodeId, limit};
@@ -50,6 +50,6 @@ pub fn send(net: &Net, to: NodeId, bytes: Vec<u8>) {
 pub async fn receive(inbox: Inbox, from: NodeId, mut recv: RecvStream) {
     let Ok(_place) = READ.of(from).acquire_owned().await else { return };
     if let Ok(Ok(bytes)) = tokio::time::timeout(PATIENCE, recv.read_to_end(limit::LETTER_BYTES_MAX)).await {
-        let _ = inbox.send(Message::Input(Input::Letter { from, bytes })).await;
+        let _ = inbox.send(ActorInput::Input(Input::Letter { from, bytes })).await;
     }
 }

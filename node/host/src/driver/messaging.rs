@@ -1,6 +1,6 @@
 //! Messages of guests: what they publish goes to the node, and what the node delivers goes to them.
 
-use super::actor::{Inbox, Message as Command};
+use super::actor::{ActorInput, Inbox};
 use super::handle::NodeHandle;
 use crate::state_dir::random_bytes;
 use futures::FutureExt;
@@ -78,7 +78,7 @@ impl Messages {
         tokio::spawn(async move {
             let id = delivery.id;
             let outcome = messages.hand_over(&handle, delivery).await;
-            let _ = handle.inbox().send(Command::Input(Input::Delivered { id, outcome })).await;
+            let _ = handle.inbox().send(ActorInput::Input(Input::Delivered { id, outcome })).await;
         });
     }
 
@@ -136,7 +136,7 @@ impl OfWorkload {
         let room = Arc::clone(&self.messages.0.room).acquire_many_owned(kib).await.map_err(|_| gone())?;
         let (answer, answered) = oneshot::channel();
         let publisher = Publisher { answer, _room: room };
-        self.inbox.send(Command::Publish(Box::new(publication), publisher)).await.map_err(|_| gone())?;
+        self.inbox.send(ActorInput::Publish(Box::new(publication), publisher)).await.map_err(|_| gone())?;
         answered.await.map_err(|_| gone())?.map_err(error_of)
     }
 

@@ -58,11 +58,11 @@ use crate::api::AdminServer;
 use crate::api::types::NodeSettings;
 use crate::front::{self, Front};
 use crate::state_dir::{KeyFile, StateDir, StateDirError, random_bytes};
-use actor::{Actor, Message, wall_now};
+use actor::{Actor, ActorInput, wall_now};
 use clock::Clock;
 use futures::future::BoxFuture;
 use gate::NodeGate;
-use handle::Parts;
+use handle::HandleParts;
 use network::Network;
 use orbweave_core::{NodeConfig, StartError, WireVersion};
 use orbweave_ingress::certificate::CertificateError;
@@ -268,7 +268,7 @@ async fn run_node(
     provide.mesh = Some(Arc::new(stores.clone()));
     let providers = NodeProviders::new(provide);
     let mesh_name = document.name.clone();
-    let handle = NodeHandle::new(Parts {
+    let handle = NodeHandle::new(HandleParts {
         id: key.node_id(),
         mesh,
         mesh_name,
@@ -293,7 +293,7 @@ async fn run_node(
     // A peer that is known only by name is dialled once the name is resolved.
     for peer in options.peers.into_iter().filter(|peer| !peer.addresses.is_empty()) {
         let input = orbweave_core::Input::Found { peer: peer.node, addresses: peer.addresses };
-        let _ = inbox.send(Message::Input(input)).await;
+        let _ = inbox.send(ActorInput::Input(input)).await;
     }
     let writer = Writer::spawn(storage, store_file);
     reclaim::start(&handle, Arc::clone(&runtime), reclaim_after);

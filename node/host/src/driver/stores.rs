@@ -1,6 +1,6 @@
 //! Connects the store drivers of `orbweave-store`, and provider migrations, to the node's task.
 
-use super::actor::{Inbox, Message, wall_now};
+use super::actor::{ActorInput, Inbox, wall_now};
 use crate::state_dir::random_bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -22,13 +22,13 @@ pub struct StoreHost(pub Inbox);
 
 impl Host for StoreHost {
     fn inspect(&self, question: Question) -> BoxFuture<'_, ()> {
-        self.0.send(Message::Ask(question)).map(drop).boxed()
+        self.0.send(ActorInput::Ask(question)).map(drop).boxed()
     }
 
     fn operate(&self, operation: Operation) -> BoxFuture<'_, Result<StoreOutcome, StoreError>> {
         async move {
             let (answer, answered) = oneshot::channel();
-            let sent = self.0.send(Message::Store(Box::new(operation), answer)).await;
+            let sent = self.0.send(ActorInput::Store(Box::new(operation), answer)).await;
             sent.map_err(|_| StoreError::NotApplied(STOPPING.to_owned()))?;
             answered.await.map_err(|_| StoreError::Indeterminate(STOPPING.to_owned()))?
         }

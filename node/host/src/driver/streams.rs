@@ -1,6 +1,6 @@
 //! Reconciliation streams: frames with a length before them, one task a stream.
 
-use super::actor::{Inbox, Message, sync_frame};
+use super::actor::{ActorInput, Inbox, sync_frame};
 use orbweave_core::Input;
 use orbweave_core::io::SyncId;
 use orbweave_model::{NodeId, limit};
@@ -42,7 +42,7 @@ impl SyncStreams {
                 if let Ok((send, recv)) = net.open(id.peer, StreamKind::Sync).await {
                     carry(id, send, recv, frames, &inbox).await;
                 }
-                let _ = inbox.send(Message::Input(Input::SyncClosed { id })).await;
+                let _ = inbox.send(ActorInput::Input(Input::SyncClosed { id })).await;
             });
             queue
         });
@@ -66,7 +66,7 @@ impl SyncStreams {
         let inbox = self.inbox.clone();
         tokio::spawn(async move {
             carry(id, send, recv, frames, &inbox).await;
-            let _ = inbox.send(Message::Input(Input::SyncClosed { id })).await;
+            let _ = inbox.send(ActorInput::Input(Input::SyncClosed { id })).await;
         });
     }
 }

@@ -1,7 +1,7 @@
 //! Records that people hand in: what could never run or be reached is refused before it is taken in.
 
 use super::NodeHandle;
-use super::actor::Message;
+use super::actor::ActorInput;
 use super::view;
 use crate::api::error::ApiError;
 use orbweave_core::Node;
@@ -15,7 +15,7 @@ impl NodeHandle {
     pub(super) async fn hand_in(&self, record: Vec<u8>) -> Result<(), ApiError> {
         let (answer, answered) = oneshot::channel();
         let gone = || ApiError::unavailable("the node is stopping");
-        self.inbox().send(Message::Submit(record, answer)).await.map_err(|_| gone())?;
+        self.inbox().send(ActorInput::Submit(record, answer)).await.map_err(|_| gone())?;
         answered.await.map_err(|_| gone())?.map_err(ApiError::refused)
     }
 

@@ -58,6 +58,15 @@ impl Sessions {
         self.0.remove(workload);
     }
 
+    /// Ends one session.
+    pub fn end(&mut self, (from, workload, id): (NodeId, &WorkloadName, u64)) {
+        let Some(sessions) = self.0.get_mut(workload) else { return };
+        sessions.retain(|node, session| (*node, session.id) != (from, id));
+        if sessions.is_empty() {
+            self.0.remove(workload);
+        }
+    }
+
     pub fn expire(&mut self, now: Mono) {
         self.0.retain(|_, sessions| {
             sessions.retain(|_, session| now < session.used + IDLE_MAX);

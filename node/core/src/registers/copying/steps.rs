@@ -81,6 +81,7 @@ impl Registers {
             CopyMessage::Fetch(keys) => self.on_fetch(ctx, view, (from, workload, session), &keys),
             CopyMessage::Page(page) => self.on_page(ctx, (from, &workload, session), *page),
             CopyMessage::Entries(entries) => self.on_entries(ctx, (from, &workload, session), entries),
+            CopyMessage::Close => self.sessions.end((from, &workload, session)),
             CopyMessage::Restart => {
                 let Some((copying, replica)) = self.copy_in(from, &workload, session) else { return };
                 // Marks of the final state stay: the copy is past its keys.
@@ -278,6 +279,9 @@ impl Registers {
         let Copying { plan, sources, stash, highest, objects, complete, .. } = copying;
         self.lost.insert(workload.clone(), objects.into_lost());
         if plan.goal == Goal::CatchUp {
+            for (node, source) in &sources {
+                self.post.send_copy((*node, workload.clone(), source.session), CopyMessage::Close, None);
+            }
             return self.copied.push((workload.clone(), Copied::CaughtUp));
         }
         let (base, voters) = &plan.base;

@@ -18,7 +18,7 @@ use crate::api::types::{
 use crate::api::uses::MigrationView;
 use crate::api::voters::GroupView;
 use crate::doctor::store_events::Tracker;
-use crate::driver::actor::{Message, wall_now};
+use crate::driver::actor::{ActorInput, wall_now};
 use crate::driver::{
     asking, beyond, disk, doctor, explain, holders, migration, network, queues, relay, secrets, sky, uses,
     view, zones,
@@ -298,7 +298,7 @@ impl Backend for NodeHandle {
     }
 
     async fn shutdown(&self) {
-        let _ = self.inbox().send(Message::Stop).await;
+        let _ = self.inbox().send(ActorInput::Stop).await;
         self.stopped().await;
     }
 }

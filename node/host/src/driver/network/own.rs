@@ -2,7 +2,7 @@
 
 use super::{Mapping, NetworkOptions};
 use crate::driver::NodeHandle;
-use crate::driver::actor::Message;
+use crate::driver::actor::ActorInput;
 use futures::future::join_all;
 use orbweave_input::address::{HostPort, is_unicast};
 use orbweave_model::limit::ADDRESSES_MAX;
@@ -108,7 +108,7 @@ pub(super) async fn publish(handle: NodeHandle) {
         let options = &handle.network().options;
         let entries =
             record_entries(&options.advertise, options.fallback_port, &addresses.borrow_and_update());
-        if handle.inbox().send(Message::Addresses(entries)).await.is_err() {
+        if handle.inbox().send(ActorInput::Addresses(entries)).await.is_err() {
             return;
         }
         tokio::select! {

@@ -3,7 +3,7 @@
 use super::book::{AddressBook, Member, Update};
 use super::resolve;
 use crate::driver::NodeHandle;
-use crate::driver::actor::Message;
+use crate::driver::actor::ActorInput;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use orbweave_core::{Input, Node};
@@ -60,7 +60,7 @@ pub(super) async fn follow(handle: NodeHandle) {
             match update {
                 Update::Probe(peer, addresses) => handle.net().set_peer_addresses(peer, &addresses),
                 Update::Found(peer, addresses) => {
-                    let _ = handle.inbox().send(Message::Input(Input::Found { peer, addresses })).await;
+                    let _ = handle.inbox().send(ActorInput::Input(Input::Found { peer, addresses })).await;
                 }
             }
         }

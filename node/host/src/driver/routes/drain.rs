@@ -44,8 +44,8 @@ pub fn reading() -> Router<NodeHandle> {
         .route("/v1/nodes/{id}/drain", get(drain))
 }
 
-/// A node's response to a query about a drain. Only the drained node fills in more than `generation` and
-/// `components`.
+/// A node's response to a query about a drain. Only the drained node fills in more than `generation`,
+/// `components` and `alive`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub struct StopReport {
@@ -71,6 +71,9 @@ pub struct StopReport {
     /// The components of workloads that it stores.
     #[n(7)]
     components: Vec<Hash>,
+    /// Some of the live members of its zone. One that has just joined may be unknown to the querying node.
+    #[n(8)]
+    alive: Option<Vec<NodeId>>,
 }
 
 /// This node's report on the drain of `drained`.
@@ -78,7 +81,8 @@ pub async fn report(handle: &NodeHandle, drained: NodeId) -> Option<StopReport> 
     let (mut report, jobs, alive) = handle
         .ask(move |node| {
             let generation = node.cordon(drained).map_or(0, |(cordon, _)| cordon.generation);
-            let mut report = StopReport { generation, ..StopReport::default() };
+            let alive = Some(node.alive().into_iter().take(WITNESSES_MAX).collect());
+            let mut report = StopReport { generation, alive, ..StopReport::default() };
             if drained != node.id() {
                 return (report, Vec::new(), Vec::new());
             }
@@ -198,6 +202,8 @@ async fn drain(
         handle.ask(move |node| local_facts(node, id, own)).await.ok_or_else(stopping)?;
     let is_open =
         |node: &NodeView| node.state == NodeState::Alive && node.service == Service::Open && !node.scheduled;
+    let alive: Vec<NodeId> =
+        nodes.iter().filter(|node| node.state == NodeState::Alive).map(|node| node.id).collect();
     facts.open_nodes = nodes.into_iter().filter(is_open).map(|node| (node.id, node.zone)).collect();
     facts.secrets = match &facts.own {
         // Another node's census may miss the drained node.
@@ -212,6 +218,11 @@ async fn drain(
     let replies = join_all(witnesses.iter().map(|(witness, _)| query(&handle, *witness, id)));
     let stores = facts.open_nodes.iter().take(WITNESSES_MAX).map(|(node, _)| query(&handle, *node, id));
     let (replies, stores) = tokio::join!(replies, join_all(stores));
+    let sees_more = |reply: &Reply| match reply {
+        Reply::Report(report) => report.alive.iter().flatten().any(|node| !alive.contains(node)),
+        Reply::TooOld | Reply::Gone | Reply::Silent => false,
+    };
+    facts.misses_nodes = replies.iter().chain(&stores).chain([&facts.own]).any(sees_more);
     // If a node could not be queried, it may have any component.
     if facts.open_nodes.len() <= WITNESSES_MAX {
         let lists = stores.into_iter().map(|reply| match reply {
@@ -253,6 +264,7 @@ fn local_facts(node: &Node, id: NodeId, own: Reply) -> (Facts, Vec<(NodeId, Stri
         secrets: Vec::new(),
         components_elsewhere: None,
         open_nodes: Vec::new(),
+        misses_nodes: false,
         own,
         witnesses: Vec::new(),
     };

@@ -1,7 +1,7 @@
 //! Three nodes in this process, on loopback, and a workload that has a container. It runs nowhere.
 
 use super::ports;
-use crate::driver::actor::{Message, wall_now};
+use crate::driver::actor::{ActorInput, wall_now};
 use crate::driver::{self, NodeHandle, UpOptions};
 use crate::state_dir::{KeyFile, StateDir};
 use orbweave_core::exclusive::Exclusive;
@@ -155,7 +155,7 @@ impl Mesh {
         let record = Record::sign(&self.key, self.id, RecordKind::WORKLOAD, "shop", hlc, body);
         // The component is nowhere, which the admin API would refuse.
         let (answer, answered) = oneshot::channel();
-        assert!(self.nodes[0].inbox().send(Message::Submit(record, answer)).await.is_ok());
+        assert!(self.nodes[0].inbox().send(ActorInput::Submit(record, answer)).await.is_ok());
         answered.await.unwrap().unwrap();
     }
 
@@ -177,7 +177,7 @@ impl Mesh {
 
     pub async fn stop(self) {
         for node in &self.nodes {
-            let _ = node.inbox().send(Message::Stop).await;
+            let _ = node.inbox().send(ActorInput::Stop).await;
         }
         for node in &self.nodes {
             node.stopped().await;

@@ -39,6 +39,8 @@ pub struct Facts {
     pub components_elsewhere: Option<Vec<Hash>>,
     /// The nodes on land that are alive and in service, with their zones.
     pub open_nodes: Vec<(NodeId, String)>,
+    /// Another node sees a live one that this node does not, which may be a spare.
+    pub misses_nodes: bool,
     /// From the drained node.
     pub own: Reply,
     /// From the other nodes that act on the record, by name.
@@ -89,7 +91,8 @@ impl Facts {
                 view.blockers.push(self.blocker(group, kind, obstacle));
                 continue;
             };
-            view.may_improve |= obstacle == Obstacle::NoSpareNode && self.has_spare(group);
+            view.may_improve |=
+                obstacle == Obstacle::NoSpareNode && (self.misses_nodes || self.has_spare(group));
             let others = group.voters.iter().filter(|voter| voter.node != self.node);
             let key = (others.filter(|voter| voter.state == VoterState::Ready).count(), obstacle);
             let workload = SharedName::display_owner(&group.workload);
@@ -250,6 +253,7 @@ fn some_of(names: &[String]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use orbweave_core::durability::{Health, VoterReport};
 
     fn facts(own: StopReport) -> Facts {
         Facts {
@@ -263,6 +267,7 @@ mod tests {
             secrets: Vec::new(),
             components_elsewhere: None,
             open_nodes: Vec::new(),
+            misses_nodes: false,
             own: Reply::Report(own),
             witnesses: Vec::new(),
         }
@@ -281,6 +286,37 @@ mod tests {
         let replies = [Reply::Report(seen(2)), Reply::Report(seen(1)), Reply::Silent, Reply::TooOld];
         facts.witnesses = ["b", "c", "d", "e"].map(str::to_owned).into_iter().zip(replies).collect();
         assert_eq!(blockers(&facts), ["c has not received the drain record yet", "d does not respond"]);
+    }
+
+    #[test]
+    fn a_node_that_only_others_see_may_be_the_missing_spare() {
+        let mut facts = facts(StopReport { generation: 2, ..StopReport::default() });
+        let (name, state) = (facts.name.clone(), VoterState::Ready);
+        facts.groups.push(GroupReport {
+            workload: "shop".parse().unwrap(),
+            namespace: Default::default(),
+            kind: GroupKind::Stores,
+            is_deleted: false,
+            set: Default::default(),
+            voters: vec![VoterReport {
+                node: facts.node,
+                name,
+                zone: None,
+                state,
+                is_drained: true,
+                is_too_old: false,
+            }],
+            copies: 3,
+            wanted: 3,
+            health: Health::Healthy,
+            change: None,
+            obstacle: Some(Obstacle::NoSpareNode),
+            stores: Vec::new(),
+            lost_objects: 0,
+        });
+        assert!(!facts.assess().may_improve);
+        facts.misses_nodes = true;
+        assert!(facts.assess().may_improve);
     }
 
     #[test]
