@@ -164,8 +164,10 @@ impl Cluster {
         if let Some(written) = self.data.as_mut().map(|data| data.written(workload)) {
             // A write with an unknown outcome may take effect after the audit, which then reads the object again.
             let current = |item| Some(upload_number(index.get(item)?.current?.upload));
-            let changed =
-                written.last_uploads.iter().filter(|(item, upload)| current(*item) != Some(**upload));
+            let changed = written
+                .last_uploads
+                .iter()
+                .filter(|(item, upload)| index.contains_key(item) && current(*item) != Some(**upload));
             written.unread.extend(changed.map(|(item, _)| *item));
         }
         for upload in

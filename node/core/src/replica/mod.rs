@@ -405,3 +405,27 @@ pub(crate) fn is_sound(content: &Content) -> bool {
     content.marks.len() <= WRITERS_MAX
         && content.value.as_ref().is_none_or(|value| value.len() <= VALUE_BYTES_MAX)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The digest after these writes of one key, by ballot and value.
+    fn digest_after(writes: &[(u64, Option<u8>)]) -> u64 {
+        let mut replica = Replica::new(Wall(0));
+        for (ballot, value) in writes {
+            let content = Content { value: value.map(|byte| vec![byte].into()), ..Content::default() };
+            replica.adopt(("store".into(), "key".into()), Ballot(*ballot, 99), content, BatchId(0));
+        }
+        replica.digest().sum
+    }
+
+    #[test]
+    fn a_digest_shows_a_missed_overwrite_or_deletion_and_nothing_of_earlier_writes() {
+        let (first, second, deletion) = ((1, Some(1)), (2, Some(2)), (3, None));
+        assert_ne!(digest_after(&[first]), digest_after(&[first, second]));
+        assert_ne!(digest_after(&[first]), digest_after(&[first, deletion]));
+        assert_eq!(digest_after(&[second]), digest_after(&[first, second]));
+        assert_eq!(digest_after(&[]), digest_after(&[first, deletion]));
+    }
+}

@@ -3,7 +3,7 @@
 //! Voters send each other a digest of their registers. A difference that is seen twice in a row starts a
 //! catch-up, which compares all keys. Two kinds of difference are harmless, and must not keep a voter busy:
 //!
-//! - Writes in flight. The pause between two catch-ups grows with the number of keys.
+//! - Writes in flight. They make a difference change all the time, so such a one is acted on less often.
 //! - Ballots that no majority holds, which a catch-up does not copy. A difference that outlasts one is ignored.
 
 use orbweave_model::{Mono, NodeId};
@@ -17,6 +17,8 @@ const WHILE_IDLE: Duration = Duration::from_secs(15);
 const REPEATS: u8 = 4;
 /// Between two catch-ups, plus this much for each key.
 const PAUSE: (Duration, Duration) = (Duration::from_secs(10), Duration::from_millis(2));
+/// The pause is so many times longer for a difference that keeps changing.
+const WHILE_CHANGING: u32 = 10;
 
 #[derive(Debug, Default)]
 pub(super) struct Drift {
@@ -33,8 +35,8 @@ struct Peer {
     ignored: u64,
     /// Any other one, and since when it has had this value.
     open: Option<(u64, Mono)>,
-    /// The previous digest differed too.
-    is_confirmed: bool,
+    /// If the previous digest differed too: the factor of the pause before a catch-up.
+    pause_factor: Option<u32>,
 }
 
 impl Drift {
@@ -55,9 +57,10 @@ impl Drift {
         if difference == 0 {
             *peer = Peer::default();
         } else if difference == peer.ignored {
-            (peer.open, peer.is_confirmed) = (None, false);
+            (peer.open, peer.pause_factor) = (None, None);
         } else {
-            peer.is_confirmed = peer.open.is_some();
+            peer.pause_factor =
+                peer.open.map(|(known, _)| if known == difference { 1 } else { WHILE_CHANGING });
             peer.open = peer.open.filter(|(known, _)| *known == difference).or(Some((difference, now)));
         }
         self.peers.retain(|node, _| voters.contains(node));
@@ -66,7 +69,8 @@ impl Drift {
     /// Whether a voter with so many keys should catch up now.
     pub fn needs_catch_up(&self, now: Mono, keys: usize) -> bool {
         let pause = PAUSE.0 + PAUSE.1.saturating_mul(u32::try_from(keys).unwrap_or(u32::MAX));
-        now.since(self.caught_up_at) >= pause && self.peers.values().any(|peer| peer.is_confirmed)
+        let factor = self.peers.values().filter_map(|peer| peer.pause_factor).min();
+        factor.is_some_and(|factor| now.since(self.caught_up_at) >= pause * factor)
     }
 
     /// A catch-up that started at or after `started` is over.
@@ -76,7 +80,7 @@ impl Drift {
             if let Some((difference, _)) = peer.open.take().filter(|(_, since)| *since < started) {
                 peer.ignored = difference;
             }
-            peer.is_confirmed = false;
+            peer.pause_factor = None;
         }
     }
 }
@@ -98,10 +102,18 @@ mod tests {
     #[test]
     fn only_a_difference_that_is_seen_twice_in_a_row_starts_a_catch_up() {
         let mut drift = Drift::default();
-        for (seconds, by, is_needed) in [(20, 1, false), (22, 0, false), (24, 2, false), (26, 3, true)] {
+        for (seconds, by, is_needed) in [(20, 1, false), (22, 0, false), (24, 2, false), (26, 2, true)] {
             differ(&mut drift, seconds, by);
             assert_eq!(drift.needs_catch_up(at(seconds), 10), is_needed, "at {seconds} s");
         }
+    }
+
+    #[test]
+    fn a_difference_that_keeps_changing_waits_longer() {
+        let mut drift = Drift::default();
+        differ(&mut drift, 20, 1);
+        differ(&mut drift, 22, 2);
+        assert!(!drift.needs_catch_up(at(99), 0) && drift.needs_catch_up(at(100), 0));
     }
 
     #[test]

@@ -28,7 +28,8 @@ impl Registers {
         let continues = |copying: &&mut Copying| {
             let old = &copying.plan;
             (old.since, &old.base, old.keeps_own) == (plan.since, &plan.base, plan.keeps_own)
-                && (old.goal == plan.goal || old.goal == Goal::Prepare)
+                // A catch-up adopts a key when the sources list it, so they must list it again.
+                && (old.goal == plan.goal || (old.goal == Goal::Prepare && plan.goal != Goal::CatchUp))
         };
         if let Some(copying) = self.copies.get_mut(workload).filter(continues) {
             if copying.plan.goal != plan.goal {
@@ -211,10 +212,11 @@ impl Registers {
             }
         }
         let unsynced: u64 = copying.unsynced.iter().map(|(_, bytes)| bytes).sum();
-        let may_fetch = unsynced < UNSYNCED_BYTES_MAX && ctx.disk.writes();
-        let catches_up = copying.plan.goal == Goal::CatchUp && ctx.disk.writes();
+        let may_write = ctx.disk.writes();
+        let may_fetch = unsynced < UNSYNCED_BYTES_MAX && may_write;
+        let catches_up = copying.plan.goal == Goal::CatchUp;
         let mut sources = std::mem::take(&mut copying.sources);
-        for source in sources.values_mut() {
+        for source in sources.values_mut().filter(|_| !catches_up || may_write) {
             let bit = source.bit;
             source.drop_copied(|key, listed| {
                 let is_here = copying.has(replica, key, listed);
