@@ -360,6 +360,7 @@ impl Stage {
                     well_since = None;
                     if now >= insist_at {
                         self.redeploy_refused();
+                        self.repeat_lost_drains();
                         self.insist();
                         insist_at = now + INSIST_EVERY;
                     }

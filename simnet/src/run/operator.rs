@@ -13,6 +13,7 @@ use orbweave_core::object::CONTAINER_BYTES_MAX;
 use orbweave_core::register::StoreVoters;
 use orbweave_model::uses::{ContainerUse, MESH, StoreUse, Uses};
 use orbweave_model::{NodeId, WorkloadName};
+use orbweave_state::record::RecordKind;
 use std::time::Duration;
 
 /// How often the operator checks whether a pending action can be taken.
@@ -65,6 +66,24 @@ impl Stage {
             };
             let (replicas, at) = (spec.replicas, self.cluster.hosts[*host].name.clone());
             self.deploy_data(&name, kind, replicas, &at);
+        }
+    }
+
+    /// A drain that was started on a machine which has been destroyed since may be known to no other. Its
+    /// `drain --wait` has failed, so the operator runs it again.
+    pub(super) fn repeat_lost_drains(&mut self) {
+        let Some((entry, node)) = self.cluster.up().find_map(|(i, host)| Some((i, host.up()?))) else {
+            return;
+        };
+        let lost = self.ledger.words.iter().filter(|(id, (host, _))| {
+            id.kind == RecordKind::CORDON
+                && self.ledger.gone.contains(host)
+                && node.records().all(|held| held.id() != *id)
+        });
+        let record =
+            |(_, (host, command)): (_, &(usize, u64))| self.cluster.hosts[*host].submission(*command);
+        for record in lost.filter_map(record).map(<[u8]>::to_vec).collect::<Vec<_>>() {
+            self.say(entry, record);
         }
     }
 

@@ -25,6 +25,17 @@ fn a_voter_gets_the_writes_that_a_lossy_network_dropped() {
     assert!(figure(&report, "keys-written") > 1_000, "{report:#?}");
 }
 
+/// In the first seed two voters lose each other while many retired machines wait to be dialled. In the second, the
+/// only record of a drain is on a machine that is retired.
+#[test]
+fn retired_machines_delay_neither_a_quorum_nor_a_drain() {
+    let options = FaultOptions { faults_s: 300, ..FaultOptions::default() };
+    for seed in [6_135, 6_096] {
+        let report = Run::of_scenario(Scenario::draw_data(seed, &options), seed).execute();
+        assert_eq!(report.failure(), None, "seed {seed}: {report:#?}\n{}", report.story);
+    }
+}
+
 #[test]
 fn drawn_drains_losses_and_revocations_end_with_three_copies() {
     let options = FaultOptions { faults_s: 200, ..FaultOptions::default() };

@@ -210,7 +210,7 @@ impl Links {
         self.dial(ctx, view);
     }
 
-    /// A peer is provably alive: it keeps its backoff, but does not wait for a turn among the lost peers.
+    /// A peer is provably alive, or a fellow voter: it keeps its backoff, but does not wait for a turn among the lost peers.
     pub fn on_heard(&mut self, peer: NodeId) {
         if let Some(entry) = self.peers.get_mut(&peer)
             && let Some(at) = entry.next_dial

@@ -76,6 +76,11 @@ impl Node {
         self.registers.plan_copy(&self.ctx, name, self.voters.copy_plan(self.ctx.now.mono, &group));
         self.voters.review(&mut self.ctx, &group, local(&self.registers));
         self.registers.plan_copy(&self.ctx, name, self.voters.copy_plan(self.ctx.now.mono, &group));
+        // Lost peers are dialled one a minute, in turn. A quorum must not wait behind retired machines.
+        let voters = group.voters.lenders();
+        for voter in voters.iter().filter(|_| voters.contains(&self.ctx.me) && !group.is_dropped) {
+            self.links.on_heard(*voter);
+        }
         let is_unneeded = group.is_dropped || (self.voters.is_replaced(name) && !was_replaced);
         if is_unneeded && self.registers.has_data(name) {
             self.registers.clean_soon(&self.ctx);
