@@ -24,7 +24,7 @@ const DISK_TIME: Duration = Duration::from_millis(3);
 
 impl Cluster {
     /// Objects travel only over links that exist.
-    pub(super) fn can_transfer(&self, i: usize, peer: usize) -> bool {
+    pub(crate) fn can_transfer(&self, i: usize, peer: usize) -> bool {
         i == peer || (self.connected(i, peer) && self.reachable(i, peer))
     }
 

@@ -5,12 +5,12 @@ use crate::check;
 use crate::data::{CONTAINER, STORE};
 use crate::disk::Disk;
 use crate::schedule::{DataAction, DataKind, ServiceLine};
-use orbweave_core::Input;
 use orbweave_core::cordon::Service;
 use orbweave_core::durability::{COPIES, VoterOrder};
 use orbweave_core::exclusive::{Exclusive, LEASE};
 use orbweave_core::object::CONTAINER_BYTES_MAX;
 use orbweave_core::register::StoreVoters;
+use orbweave_core::{Input, Node};
 use orbweave_model::uses::{ContainerUse, MESH, StoreUse, Uses};
 use orbweave_model::{NodeId, WorkloadName};
 use orbweave_state::record::RecordKind;
@@ -111,13 +111,16 @@ impl Stage {
                     // No host was up to receive the command.
                     self.cordon(node, ServiceLine::Drained, at);
                 }
-                let (id, asked) = (self.cluster.hosts[i].id, self.cluster.hosts[self.entry(at)?].up()?);
+                let entry = self.entry(at)?;
+                let (id, asked) = (self.cluster.hosts[i].id, self.cluster.hosts[entry].up()?);
                 let knows_all =
                     self.cluster.data_workloads().all(|name| asked.current_voters(name).is_some());
-                if !knows_all
-                    || asked.service(id) != Service::Drained
-                    || !asked.risks_of_stopping(id).is_empty()
-                {
+                // The queried node may be out of date, so the command also asks the drained one.
+                let drained = self.cluster.hosts[i].up().filter(|_| self.cluster.can_transfer(entry, i));
+                let objects = |node: &Node| {
+                    node.service(id) != Service::Drained || !node.risks_of_stopping(id).is_empty()
+                };
+                if !knows_all || objects(asked) || drained.is_some_and(objects) {
                     return None;
                 }
                 if self.cluster.hosts[i].is_up() {

@@ -26,11 +26,11 @@ fn a_voter_gets_the_writes_that_a_lossy_network_dropped() {
 }
 
 /// In the first seed two voters lose each other while many retired machines wait to be dialled. In the second, the
-/// only record of a drain is on a machine that is retired.
+/// only record of a drain is on a machine that is retired. In the third, a drain is started on an outdated node.
 #[test]
 fn retired_machines_delay_neither_a_quorum_nor_a_drain() {
     let options = FaultOptions { faults_s: 300, ..FaultOptions::default() };
-    for seed in [6_135, 6_096] {
+    for seed in [6_135, 6_096, 7_007] {
         let report = Run::of_scenario(Scenario::draw_data(seed, &options), seed).execute();
         assert_eq!(report.failure(), None, "seed {seed}: {report:#?}\n{}", report.story);
     }

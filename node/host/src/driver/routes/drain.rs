@@ -12,7 +12,7 @@ use axum::routing::get;
 use axum::{Json, Router};
 use futures::future::join_all;
 use minicbor::{Decode, Encode};
-use orbweave_core::durability::VoterState;
+use orbweave_core::durability::{RiskKind, VoterState};
 use orbweave_core::job::outcome::JobReport;
 use orbweave_core::job::ticket::JobSpec;
 use orbweave_core::messages::Way;
@@ -74,6 +74,9 @@ pub struct StopReport {
     /// Some of the live members of its zone. One that has just joined may be unknown to the querying node.
     #[n(8)]
     alive: Option<Vec<NodeId>>,
+    /// The workloads whose data needs it, in its own view. The querying node's may be out of date.
+    #[n(9)]
+    needed_by: Option<Vec<WorkloadName>>,
 }
 
 /// This node's report on the drain of `drained`.
@@ -87,6 +90,9 @@ pub async fn report(handle: &NodeHandle, drained: NodeId) -> Option<StopReport> 
                 return (report, Vec::new(), Vec::new());
             }
             report.replicas = node.workloads().iter().map(|known| node.held_of(&known.name, drained)).sum();
+            let risks = node.risks_of_stopping(drained).into_iter();
+            let blocking = risks.filter(|risk| risk.kind != RiskKind::Moving || risk.obstacle.is_none());
+            report.needed_by = Some(blocking.map(|risk| risk.workload).take(NAMES_MAX).collect());
             for queue in node.message_queues() {
                 report.messages += queue.messages as u64;
                 report.stranded_messages += if queue.way == Way::Nowhere { queue.messages as u64 } else { 0 };

@@ -207,6 +207,12 @@ impl Facts {
                 ));
             }
         };
+        let needed: Vec<String> = report.needed_by.iter().flatten().map(SharedName::display_owner).collect();
+        if !needed.is_empty() && view.blockers.is_empty() {
+            let needed = some_of(&needed);
+            view.blockers
+                .push(Blocker::pending(format!("{name} reports that {needed} still needs its copy")));
+        }
         if report.replicas > 0 {
             view.blockers.push(Blocker::replicas(name, report.replicas as usize));
         }
@@ -286,6 +292,13 @@ mod tests {
         let replies = [Reply::Report(seen(2)), Reply::Report(seen(1)), Reply::Silent, Reply::TooOld];
         facts.witnesses = ["b", "c", "d", "e"].map(str::to_owned).into_iter().zip(replies).collect();
         assert_eq!(blockers(&facts), ["c has not received the drain record yet", "d does not respond"]);
+    }
+
+    #[test]
+    fn the_drained_node_may_know_better_that_it_is_a_voter() {
+        let needed_by = Some(vec!["shop".parse().unwrap()]);
+        let facts = facts(StopReport { generation: 2, needed_by, ..StopReport::default() });
+        assert_eq!(blockers(&facts), ["a reports that shop still needs its copy"]);
     }
 
     #[test]
