@@ -1,6 +1,6 @@
-"""An S3 server on loopback, for tests: one bucket, `photos`, and one login.
+"""An S3 server on loopback, for tests: an empty bucket, `photos`, and `shared` with another program's keys.
 
-It writes its port and the login as a line of JSON, and ends with its standard input.
+It writes its port, a login and a session's keys as a line of JSON, and ends with its standard input.
 """
 
 import json
@@ -8,7 +8,7 @@ import os
 import sys
 
 # Requests after those below need a login with a right signature.
-os.environ["INITIAL_NO_AUTH_ACTION_COUNT"] = "4"
+os.environ["INITIAL_NO_AUTH_ACTION_COUNT"] = "13"
 # Its name is that of a host with a point, and not of a bucket.
 os.environ["S3_IGNORE_SUBDOMAIN_BUCKETNAME"] = "1"
 
@@ -30,6 +30,14 @@ iam = boto3.client("iam", **at)
 iam.create_user(UserName="tests")
 iam.put_user_policy(UserName="tests", PolicyName="all", PolicyDocument=json.dumps(EVERYTHING))
 key = iam.create_access_key(UserName="tests")["AccessKey"]
-boto3.client("s3", **at).create_bucket(Bucket="photos")
-print(json.dumps({"port": port, "key": key["AccessKeyId"], "secret": key["SecretAccessKey"]}), flush=True)
+role = iam.create_role(RoleName="tests", AssumeRolePolicyDocument="{}")["Role"]["Arn"]
+iam.put_role_policy(RoleName="tests", PolicyName="all", PolicyDocument=json.dumps(EVERYTHING))
+session = boto3.client("sts", **at).assume_role(RoleArn=role, RoleSessionName="tests")["Credentials"]
+s3 = boto3.client("s3", **at)
+for bucket in ["photos", "shared"]:
+    s3.create_bucket(Bucket=bucket)
+for name in ["folder/", "folder/file", "a//b", " spaced ", "plus+percent%41"]:
+    s3.put_object(Bucket="shared", Key=name, Body=b"other")
+login = {"port": port, "key": key["AccessKeyId"], "secret": key["SecretAccessKey"], "session": session}
+print(json.dumps(login, default=str), flush=True)
 sys.stdin.read()

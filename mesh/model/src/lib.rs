@@ -18,6 +18,8 @@ mod label;
 pub mod limit;
 mod nats_url;
 pub mod plant;
+#[doc(hidden)]
+pub mod provider_url;
 mod resource;
 mod server;
 mod slot;

@@ -7,6 +7,8 @@ mod shared;
 mod swap;
 
 pub use container::ContainerUse;
+#[doc(hidden)]
+pub use container::Trial;
 pub use files::{FileUse, is_guest_path, lies_in};
 pub use secret::SecretUse;
 #[doc(hidden)]
@@ -77,6 +79,10 @@ pub struct Uses {
     #[n(9)]
     #[cbor(skip_if = "Replaced::is_empty")]
     pub replaced: Replaced,
+    /// The bucket that the nodes try before it replaces a container's provider.
+    #[doc(hidden)]
+    #[n(10)]
+    pub trial: Option<Trial>,
 }
 
 /// A key-value store.
@@ -135,6 +141,7 @@ impl Uses {
             .keys()
             .chain(stores)
             .chain(self.containers.values().flat_map(|container| &container.secret))
+            .chain(self.trial.iter().flat_map(|trial| &trial.container.secret))
     }
 
     fn all_stores(&self) -> impl Iterator<Item = &StoreUse> {

@@ -1,6 +1,7 @@
 //! Dead Simple Signing Envelope (<https://github.com/secure-systems-lab/dsse>): what is
 //! signed, the exact CBOR that travels here, and the JSON that other tools read.
 
+use crate::ReleaseStatement;
 use crate::envelope::{EnvelopeError, SignedBy};
 use data_encoding::{BASE64, BASE64URL};
 use minicbor::{Decode, Encode};
@@ -79,8 +80,8 @@ struct JsonEnvelope {
 
 #[derive(Serialize, Deserialize)]
 struct JsonSignature {
-    /// The public key in hexadecimal digits.
-    keyid: String,
+    /// An optional hint. This mesh writes the public key in hexadecimal digits.
+    keyid: Option<String>,
     sig: String,
 }
 
@@ -94,7 +95,7 @@ pub fn to_dsse_json(envelope: &[u8]) -> Result<String, DsseError> {
             .signatures
             .iter()
             .map(|by| JsonSignature {
-                keyid: by.key.to_string(),
+                keyid: Some(by.key.to_string()),
                 sig: BASE64.encode(by.signature.as_bytes()),
             })
             .collect(),
@@ -109,11 +110,16 @@ pub fn from_dsse_json(json: &str) -> Result<Vec<u8>, DsseError> {
         return Err(WireError::TooLong { what: WHAT, len: json.len(), max: DSSE_JSON_BYTES_MAX }.into());
     }
     let json: JsonEnvelope = serde_json::from_str(json).map_err(|e| DsseError::Json(e.to_string()))?;
+    let payload = base64("payload", &json.payload)?;
+    // Only the publisher that the statement names can sign it, so no hint is needed.
+    let statement = wire::decode_open::<ReleaseStatement>(WHAT, &payload, limit::RELEASE_BYTES_MAX);
+    let publisher = statement.ok().map(|statement| statement.publisher);
     let signatures = json
         .signatures
         .iter()
         .map(|by| {
-            let key: PublicKey = by.keyid.parse().map_err(|_| DsseError::Field {
+            let hint = by.keyid.as_deref().and_then(|keyid| keyid.parse::<PublicKey>().ok());
+            let key = hint.or(publisher).ok_or(DsseError::Field {
                 field: "keyid",
                 expected: "an Ed25519 public key of 64 hexadecimal digits",
             })?;
@@ -124,7 +130,6 @@ pub fn from_dsse_json(json: &str) -> Result<Vec<u8>, DsseError> {
             Ok(SignedBy { key, signature: Signature(signature) })
         })
         .collect::<Result<Vec<_>, DsseError>>()?;
-    let payload = base64("payload", &json.payload)?;
     let bytes = wire::encode(&Envelope { payload_type: json.payload_type, payload, signatures });
     if bytes.len() > limit::RELEASE_BYTES_MAX {
         return Err(WireError::TooLong { what: WHAT, len: bytes.len(), max: limit::RELEASE_BYTES_MAX }.into());

@@ -10,12 +10,13 @@ use super::output::{self, Format, Paint, cell, table};
 use super::paths::{self, NodeWithPath};
 use super::rollout;
 use super::store_list::{self, belongs_to};
-use super::uses;
 use super::wishes::{self, Wishes};
+use super::{provider, uses};
 use orbweave_core::workload::WorkloadSpec;
 use orbweave_host::api::Client;
 use orbweave_host::api::paths::PathView;
 use orbweave_host::api::types::{Describe, InstanceView, NodeView, ReleaseView};
+use orbweave_host::api::uses::OutageView;
 use orbweave_host::api::voters::GroupView;
 use orbweave_host::doctor::mesh::conflict_text;
 use orbweave_input::manifest::quantity::{Cpu, Memory, Power, Span};
@@ -46,8 +47,8 @@ pub async fn run(client: &Client, args: DescribeArgs) -> Result<(), Failure> {
         let spec = spec_if_allowed(client, &name).await?;
         let stopped = stop_reasons(client).await?.remove(&name);
         data.retain(|group| belongs_to(group, &name));
-        let described =
-            DescribedWorkload { known: &known, wishes: spec.as_ref().map(Wishes::of), data, stopped };
+        let (wishes, failing) = (spec.as_ref().map(Wishes::of), provider::outages(client, &name).await?);
+        let described = DescribedWorkload { known: &known, wishes, data, stopped, failing };
         return match args.output.format {
             Format::Json => output::say_json(&described),
             Format::Text => output::say(&workload(&described, spec.as_ref(), &names(client).await?)),
@@ -86,6 +87,9 @@ struct DescribedWorkload<'a> {
     /// Why a revocation stopped it.
     #[serde(skip_serializing_if = "Option::is_none")]
     stopped: Option<String>,
+    /// Its external providers that fail.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    failing: Vec<OutageView>,
 }
 
 #[derive(Serialize)]
@@ -162,6 +166,12 @@ fn workload(described: &DescribedWorkload<'_>, spec: Option<&WorkloadSpec>, name
     }
     for line in d.uses.iter().flat_map(uses::lines) {
         page.line("May use", line);
+    }
+    let mut failing = described.failing.clone();
+    failing.sort_by(|one, other| one.name.cmp(&other.name));
+    for outages in failing.chunk_by(|one, other| one.name == other.name) {
+        let text = provider::failure_text(outages).unwrap_or_default();
+        page.line("Provider", format!("{} is {text}", outages[0].name));
     }
     if let Some(partition) = partition_text(d, names) {
         page.line("Partition", partition);

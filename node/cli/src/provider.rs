@@ -13,11 +13,12 @@ use super::{release, secret, voters};
 use orbweave_core::workload::{WorkloadOptions, WorkloadSpec};
 use orbweave_host::api::Client;
 use orbweave_host::api::types::{Status, WorkloadView};
-use orbweave_host::api::uses::{MigrationState, MigrationView};
+use orbweave_host::api::uses::{MigrationState, MigrationView, OutageView};
 use orbweave_host::state_dir::{StateDir, random_bytes};
 use orbweave_input::words;
-use orbweave_model::uses::{Migration, MigrationStage as Stage, Uses};
-use orbweave_model::{NatsUrl, StoreUrl, WorkloadName};
+use orbweave_model::WorkloadName;
+use orbweave_model::provider_url::{NatsAddress, RedisAddress};
+use orbweave_model::uses::{ContainerUse, Migration, MigrationStage as Stage, Trial, Uses};
 use orbweave_trust::SecretKey;
 use serde::Serialize;
 use serde_json::json;
@@ -32,6 +33,8 @@ struct Row {
     /// What the manifest names instead.
     manifest: Option<String>,
     moving_to: Option<String>,
+    /// The nodes on which it fails.
+    failing: Vec<OutageView>,
 }
 
 /// Does what was said.
@@ -70,17 +73,34 @@ pub fn no_copy_under_way(name: &WorkloadName, uses: &Uses) -> Result<(), Failure
 }
 
 async fn list(client: &Client, args: &ProviderListArgs) -> Result<(), Failure> {
-    let rows = rows(&uses_of(client, &args.name).await?);
+    let mut rows = rows(&uses_of(client, &args.name).await?);
+    let outages = outages(client, &args.name).await?;
+    for row in &mut rows {
+        row.failing.extend(outages.iter().filter(|outage| outage.name == row.name).cloned());
+    }
     if args.output.format == Format::Json {
         return output::say_json(&rows);
     }
-    let cells = |Row { name, provider, manifest, moving_to }| {
+    let cells = |Row { name, provider, manifest, moving_to, failing }| {
         let moving =
             moving_to.map(|to| format!("moving to {to}; see `orbweave provider resume {}`", args.name));
-        let note = moving.or(manifest.map(|named| format!("the manifest says {named}")));
+        let note =
+            failure_text(&failing).or(moving).or(manifest.map(|named| format!("the manifest says {named}")));
         [name, provider, note.unwrap_or_default()].map(|text| cell(text, None)).into()
     };
     output::say(&table(&["NAME", "PROVIDER", "NOTE"], rows.into_iter().map(cells).collect()))
+}
+
+/// The failing providers of a workload. A released node reports none.
+pub async fn outages(client: &Client, name: &WorkloadName) -> Result<Vec<OutageView>, Failure> {
+    Ok(super::drain::optional(client, &format!("/v1/workloads/{name}/outages")).await?.unwrap_or_default())
+}
+
+/// Where, since when and why one provider fails.
+pub fn failure_text(outages: &[OutageView]) -> Option<String> {
+    let OutageView { node, since_ms, reason, .. } = outages.iter().min_by_key(|outage| outage.since_ms)?;
+    let nodes = if outages.len() > 1 { format!("{} nodes", outages.len()) } else { node.clone() };
+    Some(format!("failing on {nodes} since {} UTC: {reason}", words::moment(*since_ms)))
 }
 
 fn rows(uses: &Uses) -> Vec<Row> {
@@ -93,12 +113,14 @@ fn rows(uses: &Uses) -> Vec<Row> {
             .as_ref()
             .filter(|moved| moved.store == *name)
             .map(|moved| store_provider(&moved.to)),
+        failing: Vec::new(),
     });
     let containers = uses.containers.iter().map(|(name, container)| Row {
         name: format!("blobstore.{name}"),
         provider: container_provider(container),
         manifest: uses.replaced.containers.get(name).map(container_provider),
         moving_to: None,
+        failing: Vec::new(),
     });
     stores.chain(containers).collect()
 }
@@ -106,6 +128,18 @@ fn rows(uses: &Uses) -> Vec<Row> {
 async fn uses_of(client: &Client, name: &WorkloadName) -> Result<Uses, Failure> {
     wanted(client, name).await?;
     Ok(options_of(client, name).await?.uses.unwrap_or_default())
+}
+
+/// Whether two addresses have a server in common, and name the same database or bucket there.
+fn is_same_store(one: &str, other: &str) -> bool {
+    let place = |url: &str| match (url.parse(), url.parse()) {
+        (Ok(RedisAddress { servers, primary, database }), _) => Some((servers, primary, database)),
+        (_, Ok(NatsAddress { servers, bucket })) => Some((servers, Some(bucket), 0)),
+        _ => None,
+    };
+    place(one).zip(place(other)).is_some_and(|(one, other)| {
+        (&one.1, one.2) == (&other.1, other.2) && one.0.iter().any(|server| other.0.contains(server))
+    })
 }
 
 /// A change of one workload's providers.
@@ -139,10 +173,10 @@ impl<'a> Swap<'a> {
                         "`orbweave secret set {login}`; or add --force if nodes have it as a file"
                     )));
                 }
-                if to.s3.is_some() {
-                    output::note(
-                        "Buckets are not tried beforehand: send the workload a request that uses it",
-                    );
+                if to.s3.is_some() && !args.force {
+                    no_copy_under_way(self.name, &uses)?;
+                    let stays = format!("blobstore.{container} of {} stays where it was", self.name);
+                    self.try_bucket(before, &to).await.map_err(|failure| failure.about(stays))?;
                 }
                 self.change(before, |uses| uses.swap_container(&container, to)).await?;
                 return self.tell(format!("blobstore.{container}"), None).await;
@@ -171,19 +205,28 @@ impl<'a> Swap<'a> {
         self.complete(migration).await
     }
 
-    /// Refuses a copy over the keys of another store, as far as addresses tell.
-    async fn is_unused(&self, url: &str) -> Result<(), Failure> {
-        let place = |url: &str| (url.parse::<StoreUrl>().ok(), url.parse::<NatsUrl>().ok());
-        if place(url) == (None, None) {
+    /// Has the workload's nodes list a bucket.
+    async fn try_bucket(&self, before: Option<&Migration>, bucket: &ContainerUse) -> Result<(), Failure> {
+        if watch::nodes(self.client, self.name, false).await.is_err() {
+            output::note(&format!("No node of this zone runs {}, so the bucket was not tried", self.name));
             return Ok(());
         }
+        let id = u64::from_le_bytes(random_bytes().map_err(Failure::new)?);
+        self.change(before, |uses| uses.trial = Some(Trial { id, container: bucket.clone() })).await?;
+        let tried = watch::bucket_tried(self.client, self.name).await;
+        self.change(before, |uses| uses.trial = None).await?;
+        tried
+    }
+
+    /// Refuses a copy over the keys of another store, as far as addresses tell.
+    async fn is_unused(&self, url: &str) -> Result<(), Failure> {
         let workloads: Vec<WorkloadView> = self.client.get("/v1/workloads").await?;
         for WorkloadView { name, .. } in &workloads {
             let uses = options_of(self.client, name).await?.uses.unwrap_or_default();
             let next = uses.migration.filter(|_| name != self.name).map(|next| (next.store, next.to));
             let mut stores = uses.stores.into_iter().chain(next);
             if let Some((store, _)) =
-                stores.find(|(_, store)| store.url.as_deref().map(place) == Some(place(url)))
+                stores.find(|(_, store)| store.url.as_deref().is_some_and(|other| is_same_store(url, other)))
             {
                 return Err(Failure::new(format!("{url} has the keys of keyvalue.{store} of {name}"))
                     .fix("name another database, as in redis://HOST/1, or another bucket"));
@@ -301,6 +344,8 @@ impl<'a> Swap<'a> {
         if uses.migration.as_ref() != before {
             return Err(self.changed_meanwhile());
         }
+        // An interrupted command may have left one.
+        uses.trial = None;
         change(uses);
         if options == known {
             return Ok(());

@@ -13,7 +13,7 @@ use folder::{Folder, Location};
 use orbweave_model::uses::{ContainerUse, SHARED_STORE};
 use orbweave_wasm::Container;
 pub use parts::Parts;
-use s3::Bucket;
+pub(crate) use s3::Bucket;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -31,6 +31,17 @@ impl Blobs {
     pub fn new(folders: BTreeMap<String, PathBuf>) -> Self {
         let folders = folders.into_iter().map(|(name, path)| (name, Location::new(path))).collect();
         Self { folders, parts: Arc::new(Semaphore::new(limit::PARTS_MAX)) }
+    }
+
+    /// None if the address is not one that this node can read.
+    pub fn bucket(
+        &self,
+        name: &str,
+        used: &ContainerUse,
+        network: (&Arc<Exit>, &Arc<Tls>),
+        secrets: &Path,
+    ) -> Option<Bucket> {
+        Bucket::new((name, used), network, secrets, &self.parts)
     }
 
     /// The containers that a manifest names, for one workload.
@@ -53,7 +64,7 @@ impl Blobs {
                 return Some(Arc::new(Folder { name: name.clone(), location }));
             }
             // One that this node does not know is none: see `Containers::open`.
-            let bucket = Bucket::new(used, (exit, tls), secrets, &self.parts)?;
+            let bucket = self.bucket(name, used, (exit, tls), secrets)?;
             Some(Arc::new(bucket))
         };
         uses.iter().filter_map(|(name, used)| Some((name.clone(), container(name, used)?))).collect()

@@ -1,16 +1,17 @@
 //! The way out: from a host that a manifest names, over the check of its addresses, to a connection.
 
+use crate::health::Health;
 use crate::limit;
 use crate::policy::Policy;
 use crate::resolve::Resolve;
 use crate::secrets::Secrets;
-use crate::share::{Place, Places, Share};
+use crate::share::{Limit, Place, Places, Share};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use orbweave_model::uses::Destination;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 use tokio::net::TcpStream;
 use tokio::task::AbortHandle;
@@ -53,6 +54,7 @@ pub(crate) struct Exit {
     pub share: Share,
     ways: Arc<Ways>,
     told: Mutex<Option<Instant>>,
+    providers: Mutex<Vec<Weak<Health>>>,
 }
 
 /// The task that reads and writes a connection. It ends with this.
@@ -81,6 +83,8 @@ pub(crate) enum Refusal {
     LookupTimeout(String),
     #[error("{0} did not answer in time")]
     Timeout(String),
+    #[error("{0}")]
+    Limit(Limit),
     #[error("{host} cannot be reached: {source}")]
     Failed { host: String, source: io::Error },
 }
@@ -108,7 +112,7 @@ impl Asked<'_> {
 impl Exit {
     pub fn new(workload: String, ways: &Arc<Ways>) -> Self {
         let (share, told) = (Share::new(&ways.places), Mutex::default());
-        Self { workload, share, ways: Arc::clone(ways), told }
+        Self { workload, share, ways: Arc::clone(ways), told, providers: Mutex::default() }
     }
 
     /// The secrets of the mesh that this node has.
@@ -176,22 +180,44 @@ impl Exit {
         policy.allows(address) || (is_named && policy.allows_named(address))
     }
 
-    /// Connects to a host that the manifest names. The connection has its place for as long as it is open.
-    pub async fn connect(&self, asked: Asked<'_>, within: Duration) -> Result<(TcpStream, Place), Refusal> {
-        let connecting = async {
-            let mut last = io::Error::from(io::ErrorKind::NotFound);
-            // The time for the whole covers this.
-            let addresses = self.addresses(asked, within).await?;
-            let place = self.share.place().await.ok_or_else(|| Refusal::Timeout(asked.host.to_owned()))?;
-            for address in addresses {
-                match self.ways.connector.connect(SocketAddr::new(address, asked.port)).await {
-                    Ok(stream) => return Ok((stream, place)),
-                    Err(error) => last = error,
-                }
+    /// Waits for the right to one more connection.
+    pub async fn place(&self, within: Duration) -> Result<Place, Refusal> {
+        let place = timeout(within, self.share.place()).await.ok().flatten();
+        place.ok_or_else(|| Refusal::Limit(self.share.exhausted()))
+    }
+
+    /// Connects to the first of these checked addresses that accepts. `host` is for the error.
+    pub async fn connect_to(
+        &self,
+        host: &str,
+        addresses: &[IpAddr],
+        port: u16,
+    ) -> Result<TcpStream, Refusal> {
+        let mut last = io::Error::from(io::ErrorKind::NotFound);
+        for address in addresses {
+            match self.ways.connector.connect(SocketAddr::new(*address, port)).await {
+                Ok(stream) => return Ok(stream),
+                Err(error) => last = error,
             }
-            Err(Refusal::Failed { host: asked.host.to_owned(), source: last })
-        };
-        let late = || Refusal::Timeout(asked.host.to_owned());
-        timeout(within, connecting).await.unwrap_or_else(|_| Err(late()))
+        }
+        Err(Refusal::Failed { host: host.to_owned(), source: last })
+    }
+
+    /// Connects to a host that the manifest names. The connection has its place for as long as it is open.
+    pub async fn connect(
+        &self,
+        asked: Asked<'_>,
+        deadline: tokio::time::Instant,
+    ) -> Result<(TcpStream, Place), Refusal> {
+        let left = || deadline - tokio::time::Instant::now();
+        let addresses = self.addresses(asked, left()).await?;
+        let place = self.place(left()).await?;
+        let connected = timeout(left(), self.connect_to(asked.host, &addresses, asked.port)).await;
+        Ok((connected.map_err(|_| Refusal::Timeout(asked.host.to_owned()))??, place))
+    }
+
+    /// The state of the external providers that it has open.
+    pub fn providers(&self) -> MutexGuard<'_, Vec<Weak<Health>>> {
+        self.providers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,5 +1,7 @@
 //! What each workload on a node may use now. A manifest that changes it changes it for what runs already.
 
+mod outages;
+
 use crate::blobs::Blobs;
 use crate::connect::{Connect, Exit, SystemConnector, Ways};
 use crate::http::Client;
@@ -14,11 +16,12 @@ use crate::stores::nats::Nats;
 use crate::stores::redis::Redis;
 use crate::swap::{Binding, Peers, Switch};
 use crate::tls::Tls;
+use crate::trial::BucketTrial;
 use arc_swap::ArcSwap;
 use futures::future::BoxFuture;
 use http::{Request, Response};
 use orbweave_core::migration::Report;
-use orbweave_model::uses::{MESH, SHARED_STORE, StoreUse, Uses, is_guest_path};
+use orbweave_model::uses::{ContainerUse, MESH, SHARED_STORE, StoreUse, Uses, is_guest_path};
 use orbweave_wasm::{
     Config, Container, Containers, FileSpace, Files, HttpBody, HttpClient, HttpFailure, LookupError, Mounts,
     Network, Providers, SocketPlace, Store, Stores, Timeouts,
@@ -121,6 +124,7 @@ struct Granted {
     stores: BTreeMap<String, Arc<Switch>>,
     containers: BTreeMap<String, Arc<dyn Container>>,
     mounts: Arc<Mounts>,
+    trial: Option<BucketTrial>,
 }
 
 impl NodeProviders {
@@ -204,7 +208,9 @@ impl NodeProviders {
 
     /// How far the migration of a workload's store is here.
     pub fn migration(&self, workload: &str) -> Option<Report> {
-        self.workloads().get(workload)?.lasting.stores().values().find_map(Binding::report)
+        let workload = Arc::clone(self.workloads().get(workload)?);
+        let trial = workload.granted.load().trial.as_ref().map(BucketTrial::report);
+        trial.or_else(|| workload.lasting.stores().values().find_map(Binding::report))
     }
 
     /// Looks again at what each workload may use: one for which there is nothing more has nothing, and
@@ -237,8 +243,8 @@ impl NodeProviders {
             // One that this node does not know is none: see `Stores::open`.
             let secret = secret.as_ref().map(|secret| (secrets.clone(), secret.clone()));
             match (url.parse(), url.parse()) {
-                (Ok(redis), _) => Some(Arc::new(Redis::new(name, redis, secret, (exit, tls)))),
-                (_, Ok(nats)) => Some(Arc::new(Nats::new(name, nats, secret, (exit, tls)))),
+                (Ok(redis), _) => Some(Arc::new(Redis::new((name, url), redis, secret, (exit, tls)))),
+                (_, Ok(nats)) => Some(Arc::new(Nats::new((name, url), nats, secret, (exit, tls)))),
                 _ => None,
             }
         };
@@ -250,7 +256,9 @@ impl NodeProviders {
             let binding = Binding::follow(before.remove(name), (name, used), migration, around);
             stores.extend(binding.map(|binding| (name.clone(), binding)));
         }
+        let bucket = |used: &ContainerUse| blobs.bucket("", used, (exit, tls), secrets);
         Granted {
+            trial: uses.trial.as_ref().map(|trial| BucketTrial::start(trial.id, bucket(&trial.container))),
             stores: stores
                 .iter()
                 .map(|(name, binding)| (name.clone(), Arc::clone(&binding.switch)))

@@ -1,13 +1,14 @@
 //! Outgoing HTTP of one workload: HTTP/1.1 over connections that are kept for the next request.
 
 mod body;
+mod buffered;
 mod error;
 mod pool;
 
-use crate::connect::{Asked, Driver, Exit};
+use crate::connect::{Asked, Driver, Exit, Refusal};
 use crate::entered::entered;
 use crate::limit;
-use crate::share::Place;
+use crate::share::{Limit, Place};
 use crate::tls::Tls;
 use body::ResponseBody;
 use error::{of_exchange, of_refusal, of_tls};
@@ -18,12 +19,13 @@ use http_body_util::{BodyExt, Limited};
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use orbweave_model::uses::Destination;
-use orbweave_wasm::{HttpBody, HttpError, HttpFailure, Timeouts};
+use orbweave_wasm::{Caller, HttpBody, HttpError, HttpFailure, Timeouts};
 use pool::{Connection, Pool};
 use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::runtime::Handle;
-use tokio::time::timeout;
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::{Instant, timeout, timeout_at};
 
 type Answer<T> = Result<T, HttpFailure>;
 
@@ -106,24 +108,29 @@ impl Shared {
             return Err(of_refusal(target.asked(&self.named).refusal()));
         }
         let mut request = in_origin_form(request)?;
+        let (deadline, mut permit) = (Instant::now() + timeouts.connect, None);
+        if let Some(Caller(first)) = request.extensions_mut().remove() {
+            let waited = timeout_at(deadline, self.exit.share.request(first)).await;
+            permit = Some(waited.ok().flatten().ok_or_else(|| of_refusal(Refusal::Limit(Limit::Parallel)))?);
+        }
         // One that was closed meanwhile gives the request back.
         while let Some(connection) = self.pool.take(&target) {
-            match self.send_over(connection, request, timeouts).await {
+            match self.send_over((connection, &mut permit), request, timeouts).await {
                 Ok(response) => return Ok(response),
                 Err((_, Some(unsent))) => request = unsent,
                 Err((failure, None)) => return Err(failure),
             }
         }
-        let connection = timeout(timeouts.connect, self.connect(&target, timeouts));
-        let connection = connection.await.unwrap_or_else(|_| Err(HttpError::ConnectionTimeout.into()))?;
-        self.send_over(connection, request, timeouts).await.map_err(|(failure, _)| failure)
+        let connection = self.connect(&target, deadline).await?;
+        self.send_over((connection, &mut permit), request, timeouts).await.map_err(|(failure, _)| failure)
     }
 
-    async fn connect(&self, target: &Target, timeouts: Timeouts) -> Answer<Connection> {
-        let connected = self.exit.connect(target.asked(&self.named), timeouts.connect);
+    async fn connect(&self, target: &Target, deadline: Instant) -> Answer<Connection> {
+        let connected = self.exit.connect(target.asked(&self.named), deadline);
         let (stream, place) = connected.await.map_err(of_refusal)?;
         let (sender, driver) = if target.is_https {
-            let stream = self.tls.greet(&target.host, stream).await.map_err(of_tls)?;
+            let greeted = timeout_at(deadline, self.tls.greet(&target.host, stream)).await;
+            let stream = greeted.map_err(|_| HttpError::ConnectionTimeout)?.map_err(of_tls)?;
             self.shake_hands(stream, place).await?
         } else {
             self.shake_hands(stream, place).await?
@@ -151,7 +158,7 @@ impl Shared {
     /// The response, or a failure with the request if nothing of it was sent.
     async fn send_over(
         &self,
-        mut connection: Connection,
+        (mut connection, permit): (Connection, &mut Option<OwnedSemaphorePermit>),
         request: Request<HttpBody>,
         timeouts: Timeouts,
     ) -> Result<Response<HttpBody>, (HttpFailure, Option<Request<HttpBody>>)> {
@@ -168,9 +175,15 @@ impl Shared {
                 Err((of_exchange(error.into_error()), unsent))
             }
             Ok(Ok(response)) => Ok(response.map(|body| {
+                connection.permit = permit.take();
                 let runtime = self.runtime.clone();
-                ResponseBody::new(body, connection, &self.pool, timeouts.between_bytes, runtime)
-                    .boxed_unsync()
+                buffered::read_ahead(ResponseBody::new(
+                    body,
+                    connection,
+                    &self.pool,
+                    timeouts.between_bytes,
+                    runtime,
+                ))
             })),
         }
     }

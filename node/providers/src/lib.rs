@@ -24,7 +24,9 @@ mod blobs;
 mod connect;
 mod entered;
 mod grant;
+mod health;
 mod http;
+mod login;
 mod network;
 mod policy;
 mod resolve;
@@ -33,10 +35,13 @@ mod share;
 mod stores;
 mod swap;
 mod tls;
+mod trial;
 
 pub use blobs::Parts;
 pub use connect::{Connect, SystemConnector};
 pub use grant::{MeshStores, NodeProviders, Options};
+#[doc(hidden)]
+pub use health::Outage;
 pub use policy::Policy;
 pub use resolve::{Resolve, SystemResolver};
 pub use secrets::Secrets;

@@ -73,19 +73,73 @@ pub(crate) struct Place {
     _of_node: OwnedSemaphorePermit,
 }
 
+/// Connections of a workload that only the first open request of each call may take, so that no call starves the
+/// others.
+const RESERVED: usize = 16;
+/// The bodies that a workload's guests have not read yet, together.
+const BUFFERED_BYTES_MAX: usize = 32 << 20;
+
+/// A limit on connections that a request waited for in vain.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Limit {
+    #[error(
+        "the limit of {} parallel requests beside the first of each call is reached: read or drop earlier responses \
+         before sending more",
+        limit::CONNECTIONS_EACH_MAX - RESERVED
+    )]
+    Parallel,
+    #[error(
+        "the workload's limit of {} connections on this node is reached: read or drop responses sooner, or run \
+         replicas on more nodes",
+        limit::CONNECTIONS_EACH_MAX
+    )]
+    Workload,
+    #[error("the node's limit of {0} connections for all workloads is reached: spread them over more nodes")]
+    Node(usize),
+}
+
 /// The share of one workload.
 pub(crate) struct Share {
     own: Places,
     node: Arc<Places>,
     lookups: Arc<Semaphore>,
     parts: Arc<Semaphore>,
+    parallel: Arc<Semaphore>,
+    buffered: Arc<Semaphore>,
 }
 
 impl Share {
     pub fn new(node: &Arc<Places>) -> Self {
         let lookups = Arc::new(Semaphore::new(limit::LOOKUPS_EACH_MAX));
         let parts = Arc::new(Semaphore::new(limit::PARTS_EACH_MAX));
-        Self { own: Places::new(limit::CONNECTIONS_EACH_MAX), node: Arc::clone(node), lookups, parts }
+        Self {
+            own: Places::new(limit::CONNECTIONS_EACH_MAX),
+            node: Arc::clone(node),
+            lookups,
+            parts,
+            parallel: Arc::new(Semaphore::new(limit::CONNECTIONS_EACH_MAX - RESERVED)),
+            buffered: Arc::new(Semaphore::new(BUFFERED_BYTES_MAX)),
+        }
+    }
+
+    /// The limit that keeps a new connection waiting now.
+    pub fn exhausted(&self) -> Limit {
+        let is_own = self.own.free.available_permits() == 0 || self.node.free.available_permits() > 0;
+        if is_own { Limit::Workload } else { Limit::Node(self.node.count) }
+    }
+
+    /// Waits until a call may have one more open request: its own `first`, or one of the workload's parallel ones.
+    pub async fn request(&self, first: Arc<Semaphore>) -> Option<OwnedSemaphorePermit> {
+        tokio::select! {
+            biased;
+            permit = first.acquire_owned() => permit.ok(),
+            permit = Arc::clone(&self.parallel).acquire_owned() => permit.ok(),
+        }
+    }
+
+    /// The right to buffer so many more bytes of responses.
+    pub fn buffer(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
+        Arc::clone(&self.buffered).try_acquire_many_owned(u32::try_from(bytes).ok()?).ok()
     }
 
     /// Waits for a place, first among its own.

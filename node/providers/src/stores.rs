@@ -5,8 +5,7 @@ mod link;
 pub(crate) mod memory;
 pub(crate) mod nats;
 pub(crate) mod redis;
-mod reply;
-pub(crate) mod secret;
+mod servers;
 
 pub use cursors::Cursors;
 
@@ -32,6 +31,7 @@ impl From<TooMuch> for String {
 }
 
 /// Refuses keys that are too long.
-fn check_keys<'a>(mut keys: impl Iterator<Item = &'a String>) -> Result<(), TooMuch> {
-    keys.find(|key| key.len() > limit::KEY_BYTES_MAX).map_or(Ok(()), |key| Err(TooMuch::Key(key.len())))
+fn check_keys(keys: impl Iterator<Item = impl AsRef<str>>) -> Result<(), TooMuch> {
+    let mut lengths = keys.map(|key| key.as_ref().len());
+    lengths.find(|len| *len > limit::KEY_BYTES_MAX).map_or(Ok(()), |len| Err(TooMuch::Key(len)))
 }

@@ -11,26 +11,34 @@ use tokio_rustls::client::TlsStream;
 /// Speaks TLS as a client. The certificates are read when the first connection wants them.
 pub(crate) struct Tls {
     given: Option<RootCertStore>,
-    connector: OnceLock<Result<TlsConnector, String>>,
+    config: OnceLock<Result<Arc<ClientConfig>, String>>,
 }
 
 impl Tls {
     /// Trusts these certificates, or those of the system.
     pub fn new(given: Option<RootCertStore>) -> Self {
-        Self { given, connector: OnceLock::new() }
+        Self { given, config: OnceLock::new() }
     }
 
     /// Greets a host, whose certificate must be for this name.
     pub async fn greet(&self, host: &str, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
-        let connector = self.connector.get_or_init(|| connector(self.given.clone()));
-        let connector = connector.as_ref().map_err(|why| io::Error::other(why.clone()))?;
+        let connector = TlsConnector::from(self.shared_config().map_err(io::Error::other)?);
         let bare = host.trim_start_matches('[').trim_end_matches(']');
         let name = ServerName::try_from(bare.to_owned()).map_err(io::Error::other)?;
         connector.connect(name, stream).await
     }
+
+    /// For a client that does its own handshake.
+    pub fn config(&self) -> Result<ClientConfig, String> {
+        self.shared_config().map(Arc::unwrap_or_clone)
+    }
+
+    fn shared_config(&self) -> Result<Arc<ClientConfig>, String> {
+        self.config.get_or_init(|| config(self.given.clone())).clone()
+    }
 }
 
-fn connector(given: Option<RootCertStore>) -> Result<TlsConnector, String> {
+fn config(given: Option<RootCertStore>) -> Result<Arc<ClientConfig>, String> {
     let roots = match given {
         Some(roots) => roots,
         None => {
@@ -49,5 +57,5 @@ fn connector(given: Option<RootCertStore>) -> Result<TlsConnector, String> {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let config = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
     let config = config.map_err(|e| e.to_string())?.with_root_certificates(roots).with_no_client_auth();
-    Ok(TlsConnector::from(Arc::new(config)))
+    Ok(Arc::new(config))
 }

@@ -124,7 +124,7 @@ impl Store for SharedStore {
         let store = self.clone();
         for_guest(async move {
             let cursors = || store.0.cursors.lock().unwrap_or_else(PoisonError::into_inner);
-            let after = from.map(|page| cursors().take(page)).transpose().map_err(StoreError::Refused)?;
+            let after = from.map(|page| cursors().get(page)).transpose().map_err(StoreError::Refused)?;
             let (keys, next) = store.list(after, within).await?;
             Ok((keys, next.map(|last| cursors().keep(last))))
         })

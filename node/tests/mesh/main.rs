@@ -30,6 +30,7 @@ mod messages;
 mod named_stores;
 mod network;
 mod objects;
+mod outages;
 mod port_mapping;
 mod reclaim;
 mod refusals;

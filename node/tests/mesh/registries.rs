@@ -7,6 +7,7 @@ use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 /// `ada` with the password `correct horse`, as `htpasswd -B` writes it.
 const PASSWORDS: &str = "ada:$2b$04$b3zYxdxiciNy1VJ9H0ltOOWLe4h02RuPiA.vRTz3HbkLLzAIFS6ba\n";
@@ -21,6 +22,10 @@ struct Registry {
 impl Registry {
     /// None where it is not installed; there nothing is tested, except in CI, which must have it.
     async fn start(folder: &Path, passwords: Option<&str>) -> Option<Self> {
+        Self::start_with(folder, passwords, Value::Null).await
+    }
+
+    async fn start_with(folder: &Path, passwords: Option<&str>, tls: Value) -> Option<Self> {
         let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
         let host = format!("127.0.0.1:{port}");
         std::fs::create_dir_all(folder).unwrap();
@@ -31,7 +36,7 @@ impl Registry {
         let config = json!({
             "version": 0.1,
             "storage": { "filesystem": { "rootdirectory": folder.join("images") } },
-            "http": { "addr": host },
+            "http": { "addr": host, "tls": tls },
             "auth": auth,
         });
         let file = folder.join("config.yml");
@@ -157,6 +162,60 @@ async fn a_registry_with_passwords_takes_those_of_docker_and_nobody_sees_them() 
         assert!(!said.err.contains(PASSWORD) && !said.out.contains(PASSWORD));
         assert!(said.ok().starts_with("Pushed "));
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_registry_on_localhost_may_use_tls_and_podmans_login() {
+    let (mesh, certificates) =
+        (Mesh::prepare(&[]), Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/certificates"));
+    let tls =
+        json!({ "certificate": certificates.join("service.pem"), "key": certificates.join("service.key") });
+    let root = mesh.root.path();
+    let Some(registry) = Registry::start_with(&root.join("registry"), Some(PASSWORDS), tls).await else {
+        return;
+    };
+    let host = registry.host.replace("127.0.0.1", "localhost");
+    let auth = |password: &str| json!({ "auth": data_encoding::BASE64.encode(format!("ada:{password}").as_bytes()) });
+    let logins = json!({ "auths": { &host: auth("wrong"), format!("{host}/team"): auth(PASSWORD) } });
+    std::fs::create_dir(root.join("containers")).unwrap();
+    std::fs::write(root.join("containers/auth.json"), logins.to_string()).unwrap();
+    let mut push = tokio::process::Command::new(ORBWEAVE);
+    push.args(["push", &path("hello-http"), &format!("{host}/team/hello:1")])
+        .env_remove("REGISTRY_AUTH_FILE");
+    push.env("DOCKER_CONFIG", root)
+        .env("XDG_RUNTIME_DIR", root)
+        .env("SSL_CERT_FILE", certificates.join("root.pem"));
+    let output = push.output().await.unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_upload_may_take_longer_than_the_timeout_for_silence() {
+    let mesh = Mesh::prepare(&[("n1", &[])]);
+    let Some(registry) = Registry::start(&mesh.root.path().join("registry"), None).await else { return };
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let (reference, target) = (format!("{}/slow:1", listener.local_addr().unwrap()), registry.host.clone());
+    let component = path("hello-http");
+    // At this rate the component takes 35 s.
+    let chunk_bytes = std::fs::metadata(&component).unwrap().len() as usize / 350;
+    tokio::spawn(async move {
+        while let Ok((near, _)) = listener.accept().await {
+            let (mut from_client, mut to_client) = near.into_split();
+            let (mut from_server, mut to_server) =
+                tokio::net::TcpStream::connect(&target).await.unwrap().into_split();
+            tokio::spawn(async move { tokio::io::copy(&mut from_server, &mut to_client).await });
+            tokio::spawn(async move {
+                let mut chunk = vec![0; chunk_bytes];
+                while let Ok(len @ 1..) = from_client.read(&mut chunk).await {
+                    to_server.write_all(&chunk[..len]).await.unwrap();
+                    tokio::time::sleep(secs(1) / 10).await;
+                }
+            });
+        }
+    });
+    let pushed = mesh.nodes[0].run(&["push", &component, &reference]).await;
+    assert!(!pushed.err.contains("retrying"), "{}", pushed.err);
+    assert!(pushed.ok().starts_with("Pushed "));
 }
 
 /// A program of C's as its compiler made it, and one that is older than what it was made for.

@@ -91,6 +91,8 @@ pub use imports::{Lacking, UnmetImport, unmet_imports};
 pub use links::{Answer, Answered, Link};
 pub use log::{LogChunk, LogChunkSink, LogLine, LogSink, LogStream};
 pub use messaging::{Message, Messaging, MessagingError, Urgency};
+#[doc(hidden)]
+pub use outbound::Caller;
 pub use outbound::{HttpBody, HttpClient, HttpError, HttpFailure, Timeouts};
 pub use outline::ImportsError;
 pub use output::{Input, Output, OutputError, Written};

@@ -9,6 +9,7 @@ use http::{HeaderName, Request, Response};
 use std::future::{Future, ready};
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::Semaphore;
 use wasmtime_wasi_http::{DEFAULT_FORBIDDEN_HEADERS, RequestOptions, WasiHttpHooks};
 
 pub use wasmtime_wasi_http::{Error as HttpError, WasiBody as HttpBody};
@@ -57,10 +58,23 @@ pub trait HttpClient: Send + Sync {
     ) -> BoxFuture<'static, Result<Response<HttpBody>, HttpFailure>>;
 }
 
+/// An extension of a request that identifies the sending instance. Its one permit is the instance's right to a
+/// connection that other instances cannot use up.
+#[derive(Debug, Clone)]
+pub struct Caller(pub Arc<Semaphore>);
+
+impl Default for Caller {
+    fn default() -> Self {
+        Self(Arc::new(Semaphore::new(1)))
+    }
+}
+
 /// The hooks of one instance.
 #[derive(Default)]
 pub(crate) struct Outbound {
     granted: Option<Granted>,
+    /// Created with the first request.
+    caller: Option<Caller>,
 }
 
 struct Granted {
@@ -102,7 +116,7 @@ impl WasiHttpHooks for Outbound {
 
     fn send_request(
         &mut self,
-        request: Request<HttpBody>,
+        mut request: Request<HttpBody>,
         options: Option<RequestOptions>,
         _read: Box<dyn Future<Output = wasmtime_wasi_http::Result<()>> + Send>,
     ) -> Box<dyn Future<Output = Sent> + Send> {
@@ -116,6 +130,7 @@ impl WasiHttpHooks for Outbound {
             first_byte: within(options.first_byte_timeout),
             between_bytes: within(options.between_bytes_timeout),
         };
+        request.extensions_mut().insert(self.caller.get_or_insert_default().clone());
         let (sent, logs) = (client.send(request, timeouts), Arc::clone(logs));
         Box::new(async move {
             match sent.await {

@@ -18,6 +18,7 @@ use crate::service::{Given, Service};
 use crate::ticker::Ticker;
 use crate::{grant, imports, limit, sockets};
 use orbweave_model::Hash;
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -233,13 +234,15 @@ impl Runtime {
             .hosts
             .of(loaded.outline.concurrent, &self.ticker)
             .map_err(|e| link(wasmtime::Error::msg(e)))?;
-        let pre = if links.is_empty() {
-            host.linker.instantiate_pre(&loaded.component)
-        } else {
-            links::linker(&host.linker, &loaded.component, &host.engine, links)
-                .and_then(|linker| linker.instantiate_pre(&loaded.component))
-        };
-        let pre = pre.map_err(link)?;
+        let mut linker = Cow::Borrowed(&host.linker);
+        if crate::stores::imports_spin_get_many(&loaded.component, &host.engine) {
+            crate::stores::link_spin_get_many(linker.to_mut()).map_err(link)?;
+        }
+        if !links.is_empty() {
+            linker =
+                Cow::Owned(links::linker(&linker, &loaded.component, &host.engine, links).map_err(link)?);
+        }
+        let pre = linker.instantiate_pre(&loaded.component).map_err(link)?;
         let table = Table::of(&loaded.component, &host.engine);
         let assets = loaded.assets.clone();
         let given = Given { env, logs, data, messaging, providers, assets };

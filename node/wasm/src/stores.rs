@@ -4,6 +4,8 @@
 mod draft;
 mod draft2;
 
+pub(crate) use draft2::{imports_spin_get_many, link_spin_get_many};
+
 use crate::data::Exclusive;
 use crate::data::Later;
 use crate::limit;
@@ -124,14 +126,23 @@ impl State {
         Ok(store.get(vec![key], within).await?.pop().flatten())
     }
 
+    async fn pairs_of(
+        &mut self,
+        bucket: &Resource<Bucket>,
+        keys: Vec<String>,
+    ) -> Answer<Vec<(String, Option<Vec<u8>>)>> {
+        let (store, within) = self.store_of(bucket)?;
+        let values = store.get(keys.clone(), within).await?;
+        Ok(keys.into_iter().zip(values).collect())
+    }
+
     async fn values_of(
         &mut self,
         bucket: &Resource<Bucket>,
         keys: Vec<String>,
     ) -> Answer<Vec<Option<(String, Vec<u8>)>>> {
-        let (store, within) = self.store_of(bucket)?;
-        let values = store.get(keys.clone(), within).await?;
-        Ok(keys.into_iter().zip(values).map(|(key, value)| Some((key, value?))).collect())
+        let pairs = self.pairs_of(bucket, keys).await?;
+        Ok(pairs.into_iter().map(|(key, value)| Some((key, value?))).collect())
     }
 
     async fn change(

@@ -23,3 +23,15 @@ pub struct ContainerUse {
     #[n(4)]
     pub mesh: Option<u64>,
 }
+
+/// A provider to try.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
+#[cbor(map)]
+pub struct Trial {
+    /// Identifies the nodes' reports on it.
+    #[n(0)]
+    pub id: u64,
+    /// The provider.
+    #[n(1)]
+    pub container: ContainerUse,
+}

@@ -207,12 +207,17 @@ fn a_release_goes_through_the_json_of_other_tools_and_back() {
     let world = World::new();
     let bytes = world.statement().sign(&world.publisher);
     let json = to_dsse_json(&bytes).unwrap();
-    assert_eq!(from_dsse_json(&json), Ok(bytes));
+    assert_eq!(from_dsse_json(&json).as_ref(), Ok(&bytes));
     assert!(json.contains("\"payloadType\": \"application/vnd.orbweave.release+cbor\""));
     assert!(matches!(from_dsse_json("{}"), Err(DsseError::Json(_))));
     assert!(matches!(from_dsse_json(&" ".repeat(100_000)), Err(DsseError::Wire(_))));
-    let without = json.replace(&world.publisher.public().to_string(), "who knows");
-    assert!(matches!(from_dsse_json(&without), Err(DsseError::Field { field: "keyid", .. })));
+    let keyid = format!("\"keyid\": \"{}\",", world.publisher.public());
+    assert!(json.contains(&keyid));
+    for other in ["", "\"keyid\": \"\",", "\"keyid\": null,", "\"keyid\": \"build-key-7\","] {
+        assert_eq!(from_dsse_json(&json.replace(&keyid, other)).as_ref(), Ok(&bytes), "{other}");
+    }
+    let no_release = r#"{"payloadType": "other", "payload": "", "signatures": [{"sig": ""}]}"#;
+    assert!(matches!(from_dsse_json(no_release), Err(DsseError::Field { field: "keyid", .. })));
 }
 
 #[test]

@@ -24,7 +24,7 @@ impl Target {
         let (kind, name) = what.split_once('.').map_or((what, None), |(kind, name)| (kind, Some(name)));
         let (scheme, rest) = provider.split_once(':').unwrap_or((provider, ""));
         // As a manifest says it, whose rules hold.
-        let source = match (kind, scheme.to_ascii_lowercase().as_str()) {
+        let source = match (kind, scheme.to_ascii_lowercase().trim_end_matches("+sentinel")) {
             _ if provider.starts_with('{') => provider.to_owned(),
             (_, word @ ("mesh" | "memory")) if rest.is_empty() => word.to_owned(),
             (_, "mesh") => json!({ "mesh": rest }).to_string(),

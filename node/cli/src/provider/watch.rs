@@ -15,6 +15,10 @@ const POLL: Duration = Duration::from_millis(100);
 const STALLED_AFTER: Duration = Duration::from_secs(45);
 /// Once one node knows the end, others have so long to say how long they paused.
 const LAST_REPORTS: Duration = Duration::from_secs(2);
+/// Longer than a node tries a bucket.
+const BUCKET_REPORTS: Duration = Duration::from_secs(15);
+const CHECK_ADDRESS: &str = "check the address and the login (--secret NAME); for loopback or a private name \
+    every node needs `up --allow-network ADDRESS`";
 /// Off a terminal progress is a line so often.
 const LINE_EVERY: Duration = Duration::from_secs(5);
 
@@ -45,9 +49,7 @@ pub async fn checked(client: &Client, name: &WorkloadName, needs_all: bool) -> R
     loop {
         let nodes = nodes(client, name, needs_all).await?;
         if let Some(why) = trouble(&nodes) {
-            return Err(Failure::new(why).fix(
-                "check the address and the login (--secret NAME); for loopback or a private name every node needs `up --allow-network ADDRESS`",
-            ));
+            return Err(Failure::new(why).fix(CHECK_ADDRESS));
         }
         let Some(late) = nodes.iter().find(|node| node.state < State::Checked) else { return Ok(()) };
         if begun.elapsed() > STALLED_AFTER {
@@ -55,6 +57,24 @@ pub async fn checked(client: &Client, name: &WorkloadName, needs_all: bool) -> R
                 .fix(format!("see `orbweave describe {name}`")));
         }
         bar.set_message(format!("{} tries the provider", late.node));
+        sleep(POLL).await;
+    }
+}
+
+/// Waits until every node has listed the new bucket. Released nodes never report, so silence is only noted.
+pub async fn bucket_tried(client: &Client, name: &WorkloadName) -> Result<(), Failure> {
+    let (bar, begun) = (output::spinner().with_finish(ProgressFinish::AndClear), Instant::now());
+    loop {
+        let nodes = nodes(client, name, false).await?;
+        if let Some(why) = trouble(&nodes) {
+            return Err(Failure::new(why).fix(format!("{CHECK_ADDRESS}. --force skips this check")));
+        }
+        let Some(late) = nodes.iter().find(|node| node.state < State::Checked) else { return Ok(()) };
+        if begun.elapsed() > BUCKET_REPORTS {
+            output::note(&format!("{} has not tried the bucket: it may run an earlier release", late.node));
+            return Ok(());
+        }
+        bar.set_message(format!("{} tries the bucket", late.node));
         sleep(POLL).await;
     }
 }

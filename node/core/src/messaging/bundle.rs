@@ -1,8 +1,8 @@
 //! The envelope: a bundle of version 7 (RFC 9171), so that other networks for the dark can carry it.
 //!
 //! Its source is `dtn://NODE/WORKLOAD`; it is for a group, `dtn://MESH/~TOPIC`, or for one
-//! [inbox](super::inbox). The payload is a map of [`Content`]. There are no other blocks: who is to have it, how old
-//! it is and how far it came travels [beside it](super::custody), and the bytes stay what was published.
+//! [inbox](super::inbox). The payload is a map of [`Content`]. Other blocks are dropped: its recipients, age
+//! and hop count travel [beside it](super::custody), and the bytes stay what was published.
 
 use super::{Address, BODY_BYTES_MAX, LIFETIME_MAX, MessageId, Publication, TOPIC_BYTES_MAX, Urgency};
 use hardy_bpv7::bpsec::key::KeySet;
@@ -15,6 +15,7 @@ use minicbor::data::Type;
 use minicbor::{Decode, Decoder, Encode};
 use orbweave_model::wire::{self, WireError};
 use orbweave_model::{Hash, MeshId, NodeId, Wall, WorkloadName};
+use std::borrow::Cow;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,6 +26,11 @@ pub(crate) const BUNDLE_BYTES_MAX: usize = BODY_BYTES_MAX + 4 * 1024;
 const EPOCH: Wall = Wall(946_684_800_000);
 /// The payload is the block of this number and of this type.
 const PAYLOAD: u64 = 1;
+/// The block types previous node, bundle age and hop count (RFC 9171), and integrity and confidentiality (RFC 9172).
+const FORWARDING_BLOCKS: [u64; 3] = [6, 7, 10];
+const SECURITY_BLOCKS: [u64; 2] = [11, 12];
+/// The flag "delete the bundle if this block cannot be processed".
+const MUST_BE_PROCESSED: u64 = 0x04;
 /// How the name of a group begins.
 const GROUP: char = '~';
 /// What is read, in errors.
@@ -97,7 +103,7 @@ impl Message {
         if bytes.len() > BUNDLE_BYTES_MAX {
             return Err(WireError::TooLong { what: WHAT, len: bytes.len(), max: BUNDLE_BYTES_MAX });
         }
-        has_payload_alone(bytes).map_err(malformed)?;
+        let bytes = &*without_extensions(bytes).map_err(malformed)?;
         let bundle = ParsedBundle::parse_with_keys(bytes, &KeySet::EMPTY).map_err(malformed)?.bundle;
         let payload = bundle.blocks.get(&PAYLOAD).map_or(0..0, |block| block.payload_range());
         let content = content(bytes.get(payload.clone()).unwrap_or_default())?;
@@ -180,19 +186,32 @@ fn names(endpoint: &Eid) -> Option<(&str, &str)> {
     }
 }
 
-/// Refuses a bundle that has other blocks before the library sees it: what it would do with blocks of security
-/// is nothing that a peer should choose.
-fn has_payload_alone(bytes: &[u8]) -> Result<(), minicbor::decode::Error> {
+/// The bundle as it was published: without the extension blocks that forwarders add, such as previous node, age and
+/// hop count. Security blocks are refused before the library can act on them.
+fn without_extensions(bytes: &[u8]) -> Result<Cow<'_, [u8]>, minicbor::decode::Error> {
+    let refused = minicbor::decode::Error::message;
     let mut decoder = Decoder::new(bytes);
-    let is_open = decoder.array()?.is_none();
+    if decoder.array()?.is_some() {
+        return Err(refused("a bundle is an array of indefinite length"));
+    }
     decoder.skip()?;
-    let mut payload = decoder.probe();
-    let is_payload = payload.array()?.is_some() && payload.u64()? == PAYLOAD;
-    decoder.skip()?;
-    if is_open && is_payload && decoder.datatype()? == Type::Break {
-        Ok(())
-    } else {
-        Err(minicbor::decode::Error::message("other blocks than a payload"))
+    let primary = decoder.position();
+    loop {
+        let (start, mut block) = (decoder.position(), decoder.probe());
+        let (_, kind, _, flags) = (block.array()?, block.u64()?, block.u64()?, block.u64()?);
+        decoder.skip()?;
+        if kind == PAYLOAD {
+            return match decoder.datatype()? {
+                Type::Break if start == primary => Ok(Cow::Borrowed(bytes)),
+                Type::Break => Ok(Cow::Owned([&bytes[..primary], &bytes[start..]].concat())),
+                _ => Err(refused("a block after the payload")),
+            };
+        }
+        if SECURITY_BLOCKS.contains(&kind)
+            || (flags & MUST_BE_PROCESSED != 0 && !FORWARDING_BLOCKS.contains(&kind))
+        {
+            return Err(refused("a security block, or an unknown block that must be processed"));
+        }
     }
 }
 
@@ -252,7 +271,21 @@ mod tests {
     }
 
     #[test]
-    fn other_blocks_are_refused() {
+    fn blocks_that_forwarders_add_leave_the_message_the_same() {
+        let message = message(&publication("orders.new", b"shoes".to_vec()));
+        let mut decoder = Decoder::new(message.bytes());
+        decoder.array().and_then(|_| decoder.skip()).unwrap();
+        let (primary, payload) = message.bytes().split_at(decoder.position());
+        // Type, number, flags, no checksum, and the content.
+        let (age, hops) = ([0x85, 7, 2, 4, 0, 0x41, 9], [0x85, 10, 3, 0, 0, 0x43, 0x82, 20, 1]);
+        let unknown = |flags: u8| [0x85, 0x18, 200, 4, flags, 0, 0x40];
+        let forwarded = |flags| Message::read(&[primary, &age, &hops, &unknown(flags), payload].concat());
+        assert_eq!(forwarded(0).as_ref(), Ok(&message));
+        assert!(forwarded(4).unwrap_err().to_string().contains("must be processed"));
+    }
+
+    #[test]
+    fn security_blocks_are_refused() {
         let source = endpoint(&NodeId([2; 32]), "shop".into());
         let (_, bytes) = Builder::new(source.clone(), endpoint(&MeshId([1; 32]), "~orders".into()))
             .add_extension_block(hardy_bpv7::block::Type::BlockIntegrity)
@@ -262,7 +295,7 @@ mod tests {
             .build(CreationTimestamp::from_parts(None, 1))
             .unwrap();
         let why = Message::read(&bytes).unwrap_err().to_string();
-        assert!(why.contains("other blocks"), "{why}");
+        assert!(why.contains("a security block"), "{why}");
     }
 
     proptest! {

@@ -1,5 +1,7 @@
 //! What the admin API says of what a workload may use of the world outside the mesh.
 
+use minicbor::{Decode, Encode};
+use orbweave_model::WorkloadName;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -111,4 +113,30 @@ pub enum MigrationState {
     Cancelled,
     /// The new provider holds.
     Moved,
+}
+
+/// An external provider that fails on one node.
+#[doc(hidden)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+#[serde(rename_all = "camelCase")]
+#[cbor(map)]
+pub struct OutageView {
+    /// The workload that uses it.
+    #[n(0)]
+    pub workload: WorkloadName,
+    /// `keyvalue.NAME` or `blobstore.NAME`.
+    #[n(1)]
+    pub name: String,
+    /// Its address.
+    #[n(2)]
+    pub provider: String,
+    /// The name of the node.
+    #[n(3)]
+    pub node: String,
+    /// The time of the first failure, in milliseconds since 1970.
+    #[n(4)]
+    pub since_ms: u64,
+    /// The last error.
+    #[n(5)]
+    pub reason: String,
 }

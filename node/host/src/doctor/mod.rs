@@ -12,8 +12,10 @@ pub mod mesh;
 #[doc(hidden)]
 pub mod pairs;
 pub(crate) mod paths;
-pub(crate) mod store_events;
 #[doc(hidden)]
+#[doc(hidden)]
+pub mod providers;
+pub(crate) mod store_events;
 pub mod stores;
 
 use crate::api::finding::{Finding, Level};

@@ -7,14 +7,14 @@ use super::NodeHandle;
 use super::actor::wall_now;
 use super::gate::expiry::{self, Expiry};
 use super::network::{self, OTHER_MESH, diagnosis};
-use super::{relay, secrets, view};
+use super::{outages, relay, secrets, view};
 use crate::api::backend::StopReasons;
 use crate::api::event::{Event, EventKind};
 use crate::api::finding::Finding;
 use crate::api::types::RouteConflict;
 use crate::api::voters::GroupView;
 use crate::doctor::links::{Sight, Sought};
-use crate::doctor::{clock, disk, identity, links, mesh, paths, sorted, stores};
+use crate::doctor::{clock, disk, identity, links, mesh, paths, providers, sorted, stores};
 use futures::future::join_all;
 use minicbor::{Decode, Encode};
 use orbweave_core::Node;
@@ -198,6 +198,7 @@ pub async fn findings(handle: &NodeHandle) -> Vec<Finding> {
     }
     found.extend(mesh::stopped(&facts.stopped));
     found.extend(stores::findings(&facts.groups));
+    found.extend(providers::findings(outages::own(handle, None).await));
     found.extend(links::stationless(&facts.stationless));
     found.extend(mesh::crowded(&facts.queues, facts.is_scheduled));
     // A link to a process that was killed lasts longer than what its watchers make of it.
@@ -218,15 +219,19 @@ pub async fn findings(handle: &NodeHandle) -> Vec<Finding> {
 /// The same, and what peers say that are asked now.
 pub async fn examined(handle: &NodeHandle) -> Vec<Finding> {
     let asked = network::working_peers(handle).into_iter().take(ASKED_MAX).map(|peer| ask(handle, peer));
-    let (words, pairs, (), copies) = tokio::join!(
+    let (words, pairs, (), copies, mut failing) = tokio::join!(
         join_all(asked),
         diagnosis::unreachable_pairs(handle),
         handle.network().await_first_lookups(),
-        secrets::copies(handle)
+        secrets::copies(handle),
+        outages::elsewhere(handle, None)
     );
     // After the queries, because a path may be found lost while they wait.
     let (mut found, view) = tokio::join!(findings(handle), network::paths(handle));
     found.extend(pairs);
+    failing.extend(outages::own(handle, None).await);
+    found.retain(|finding| finding.code != providers::CODE);
+    found.extend(providers::findings(failing));
     if handle.ask(|node| node.is_scheduled(node.id())).await == Some(false) {
         found.extend(trust::secrets(&copies));
     }
@@ -307,8 +312,9 @@ pub async fn watch(handle: NodeHandle) {
             () = handle.stopped() => return,
         }
         let mut wrong = findings(&handle).await;
-        // `watch_stores` reports those about stored data, each with its workload.
-        wrong.retain(|finding| finding.is_wrong() && !finding.code.starts_with(stores::CODE_PREFIX));
+        // Those about stored data and providers have events of their own, each with its workload.
+        let has_own_event = |code: &str| code.starts_with(stores::CODE_PREFIX) || code == providers::CODE;
+        wrong.retain(|finding| finding.is_wrong() && !has_own_event(&finding.code));
         wrong.iter().filter(|finding| !known.contains(&finding.code)).for_each(|new| handle.found(new));
         known = wrong.into_iter().map(|finding| finding.code).collect();
     }

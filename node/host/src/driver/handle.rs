@@ -250,7 +250,7 @@ impl NodeHandle {
         self.keep(view::event(wall_now().0, self.id(), event));
     }
 
-    fn keep(&self, event: Event) {
+    pub(super) fn keep(&self, event: Event) {
         match &event.cause {
             Some(cause) => tracing::info!(kind = %event.kind, %cause, "{}", event.text),
             None => tracing::info!(kind = %event.kind, "{}", event.text),

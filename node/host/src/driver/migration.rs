@@ -25,7 +25,12 @@ pub fn own(handle: &NodeHandle, workload: &WorkloadName) -> Report {
 pub async fn everywhere(handle: &NodeHandle, workload: &WorkloadName) -> Vec<MigrationView> {
     let name = workload.clone();
     let known = move |node: &Node| {
-        let id = node.uses_of(&name).and_then(|uses| Some(uses.migration.as_ref()?.id));
+        let id = node.uses_of(&name).and_then(|uses| {
+            uses.trial
+                .as_ref()
+                .map(|trial| trial.id)
+                .or(uses.migration.as_ref().map(|migration| migration.id))
+        });
         let writers = node.writers(&name).nodes.into_iter();
         (id, writers.map(|(writer, name)| (writer, name, node.counts(writer))).collect::<Vec<_>>())
     };

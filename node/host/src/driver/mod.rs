@@ -32,6 +32,7 @@ mod migration;
 pub mod network;
 mod objects;
 mod options;
+mod outages;
 mod queues;
 mod reclaim;
 mod relay;
@@ -301,6 +302,7 @@ async fn run_node(
     let ingress = tokio::spawn(front::serve_front(handle.clone(), front));
     let port_mapping = network::start(&handle, mesh_address);
     tokio::spawn(doctor::watch(handle.clone()));
+    tokio::spawn(outages::watch(handle.clone()));
     tokio::spawn(secrets::watch(handle.clone()));
     tokio::spawn(stores.watch());
     if let Some(links) = links {

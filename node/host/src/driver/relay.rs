@@ -8,10 +8,11 @@
 
 use super::network::diagnosis::{self, LINK_LIST_BYTES_MAX};
 use super::routes::drain;
-use super::{NodeHandle, asking, beyond, doctor, holders, journal, migration};
+use super::{NodeHandle, asking, beyond, doctor, holders, journal, migration, outages};
 use crate::api::backend::{Backend, Elsewhere, Source};
 use crate::api::line::Missing;
 use crate::api::log::LogEntry;
+use crate::api::uses::OutageView;
 use crate::doctor::pairs::LinkList;
 use bytes::Bytes;
 use minicbor::{Decode, Encode};
@@ -54,7 +55,8 @@ struct Request {
     /// 1: logs, 2: events, 3: the job of this name, 4: all jobs, 5: whether the
     /// reader can be reached, 6: how the replicas are that the node holds, and what can be called of this
     /// workload, 7: what is in its zone, 8: what is in the others, 9: how far the migration of this
-    /// workload's store is, 10: the node's links, 11: its report on the drain of `node`. Others are refused.
+    /// workload's store is, 10: the node's links, 11: its report on the drain of `node`, 12: the failing providers of this
+    /// workload, 13: those of all. Others are refused.
     #[n(0)]
     what: u8,
     #[n(1)]
@@ -111,6 +113,10 @@ async fn answer(
         6 => holders::answer(handle, send, &workload).await,
         7 | 8 => reply(send, beyond::answer(handle, what == 8).await, beyond::ANSWER_BYTES_MAX).await,
         9 => reply(send, migration::own(handle, &workload), migration::ANSWER_BYTES_MAX).await,
+        12 | 13 => {
+            let failing = outages::own(handle, (what == 12).then_some(&workload)).await;
+            reply(send, failing, outages::RESPONSE_BYTES_MAX).await
+        }
         _ => frame::close_body(send, false).await,
     }
 }
@@ -127,6 +133,16 @@ async fn reply(send: &mut SendStream, head: impl Encode<()>, bytes_max: usize) -
 pub async fn ask_migration(handle: &NodeHandle, node: NodeId, workload: &WorkloadName) -> io::Result<Report> {
     let mut recv = question(handle, node, 9, Some(workload)).await?;
     frame::read_sole_head("what a node says of a migration", &mut recv, migration::ANSWER_BYTES_MAX).await
+}
+
+/// Queries a node for the failing providers of one workload, or of all.
+pub async fn ask_outages(
+    handle: &NodeHandle,
+    node: NodeId,
+    workload: Option<&WorkloadName>,
+) -> io::Result<Vec<OutageView>> {
+    let mut recv = question(handle, node, if workload.is_some() { 12 } else { 13 }, workload).await?;
+    frame::read_sole_head("a node's failing providers", &mut recv, outages::RESPONSE_BYTES_MAX).await
 }
 
 /// What a node has of one job, or of all that it looks after.

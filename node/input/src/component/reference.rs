@@ -174,7 +174,7 @@ fn canonical(registry: &str) -> String {
     if DOCKER_HUB_ALIASES.contains(&registry.as_str()) { DOCKER_HUB.to_owned() } else { registry }
 }
 
-fn is_digest(text: &str) -> bool {
+pub(super) fn is_digest(text: &str) -> bool {
     let is_hex = |b: u8| b.is_ascii_digit() || (b'a'..=b'f').contains(&b);
     text.strip_prefix("sha256:").is_some_and(|hex| hex.len() == DIGEST_DIGITS && hex.bytes().all(is_hex))
 }

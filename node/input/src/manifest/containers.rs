@@ -4,7 +4,7 @@ use super::quantity::Memory;
 use super::sharing;
 use super::uses::{NAME_PATTERN, address, no_name, secret};
 use orbweave_core::object::{CONTAINER_BYTES, CONTAINER_BYTES_MAX};
-use orbweave_model::BucketUrl;
+use orbweave_model::provider_url::S3Address;
 use orbweave_model::uses::{CONTAINERS_MAX, ContainerUse, is_plain_name};
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::Deserialize;
@@ -192,7 +192,7 @@ fn folder<'de, D: Deserializer<'de>>(d: D) -> Result<Option<String>, D::Error> {
 }
 
 fn s3<'de, D: Deserializer<'de>>(d: D) -> Result<Option<String>, D::Error> {
-    address::<BucketUrl, D>(d)
+    address::<S3Address, D>(d)
 }
 
 fn region<'de, D: Deserializer<'de>>(d: D) -> Result<Option<String>, D::Error> {

@@ -7,12 +7,13 @@ use super::quantity::{Memory, Span};
 use super::secrets::{NO_SECRET_NAME, SecretSource, secrets};
 use super::sharing;
 use orbweave_core::register::STORE_BYTES_MAX;
+use orbweave_model::provider_url::{NatsAddress, RedisAddress};
 use orbweave_model::uses::{
     CONFIG_MAX, CONTAINERS_MAX, DESTINATIONS_MAX, Destination, FILES_MAX, HAS_FILES, HAS_FOLDER,
     HAS_SHARED_STORES, MESH, PROVIDES, SECRETS_MAX, STORES_MAX, SecretUse, StoreUse, Uses as Agreed,
     is_plain_name,
 };
-use orbweave_model::{LabelError, NatsUrl, Selector, StoreUrl};
+use orbweave_model::{LabelError, Selector};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::Deserialize;
 use serde::de::{Deserializer, Error, IgnoredAny, MapAccess, Visitor};
@@ -319,11 +320,11 @@ fn keyvalue<'de, D: Deserializer<'de>>(d: D) -> Result<BTreeMap<String, StoreSou
 }
 
 fn redis<'de, D: Deserializer<'de>>(d: D) -> Result<Option<String>, D::Error> {
-    address::<StoreUrl, D>(d)
+    address::<RedisAddress, D>(d)
 }
 
 fn nats<'de, D: Deserializer<'de>>(d: D) -> Result<Option<String>, D::Error> {
-    address::<NatsUrl, D>(d)
+    address::<NatsAddress, D>(d)
 }
 
 /// The text of an address, which is one.

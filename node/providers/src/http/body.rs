@@ -3,6 +3,7 @@
 use super::error::of_exchange;
 use super::pool::{Connection, Pool};
 use crate::limit;
+use crate::share::Share;
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 use hyper::body::Incoming;
@@ -48,6 +49,42 @@ impl ResponseBody {
         }
     }
 
+    pub fn share(&self) -> &Share {
+        &self.pool.exit.share
+    }
+
+    pub fn runtime(&self) -> &Handle {
+        &self.runtime
+    }
+
+    /// The next frame, without a timeout.
+    pub fn poll_incoming(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, HttpError>>> {
+        Poll::Ready(match ready!(Pin::new(&mut self.incoming).poll_frame(cx)) {
+            None => {
+                self.done();
+                None
+            }
+            Some(Err(error)) => {
+                self.connection = None;
+                Some(Err(of_exchange(error).code))
+            }
+            Some(Ok(frame)) => {
+                let len = frame.data_ref().map_or(0, Bytes::len) as u64;
+                let Some(left) = self.bytes_left.checked_sub(len) else {
+                    self.connection = None;
+                    return Poll::Ready(Some(Err(HttpError::HttpResponseBodySize(Some(
+                        limit::HTTP_BODY_BYTES_MAX,
+                    )))));
+                };
+                self.bytes_left = left;
+                if self.incoming.is_end_stream() {
+                    self.done();
+                }
+                Some(Ok(frame))
+            }
+        })
+    }
+
     /// The next request may use the connection.
     fn done(&mut self) {
         if let Some(connection) = self.connection.take() {
@@ -83,35 +120,13 @@ impl Body for ResponseBody {
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, HttpError>>> {
-        let Poll::Ready(frame) = Pin::new(&mut self.incoming).poll_frame(cx) else {
+        let Poll::Ready(frame) = self.poll_incoming(cx) else {
             ready!(self.poll_due(cx));
             self.connection = None;
             return Poll::Ready(Some(Err(HttpError::ConnectionReadTimeout)));
         };
         self.waits = false;
-        Poll::Ready(match frame {
-            None => {
-                self.done();
-                None
-            }
-            Some(Err(error)) => {
-                self.connection = None;
-                Some(Err(of_exchange(error).code))
-            }
-            Some(Ok(frame)) => {
-                let len = frame.data_ref().map_or(0, Bytes::len) as u64;
-                match self.bytes_left.checked_sub(len) {
-                    Some(left) => {
-                        self.bytes_left = left;
-                        Some(Ok(frame))
-                    }
-                    None => {
-                        self.connection = None;
-                        Some(Err(HttpError::HttpResponseBodySize(Some(limit::HTTP_BODY_BYTES_MAX))))
-                    }
-                }
-            }
-        })
+        Poll::Ready(frame)
     }
 
     fn is_end_stream(&self) -> bool {

@@ -13,6 +13,7 @@ pub(super) fn of_refusal(refusal: Refusal) -> HttpFailure {
         Refusal::Private(_) => HttpError::DestinationIpProhibited,
         Refusal::Unknown { .. } => HttpError::DnsError { rcode: None, info_code: None },
         Refusal::LookupTimeout(_) => HttpError::DnsTimeout,
+        Refusal::Limit(_) => HttpError::ConnectionLimitReached,
         Refusal::Timeout(_) => HttpError::ConnectionTimeout,
         Refusal::Failed { source, .. } => match source.kind() {
             ErrorKind::ConnectionRefused => HttpError::ConnectionRefused,

@@ -8,23 +8,26 @@ use hyper::client::conn::http1::SendRequest;
 use orbweave_wasm::HttpBody;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Instant;
+use tokio::sync::OwnedSemaphorePermit;
 
 /// A connection to one target, for one request at a time. It is closed with this.
 pub(super) struct Connection {
     target: Target,
     pub sender: SendRequest<HttpBody>,
+    /// While it serves a guest's call: the call's right to an open request.
+    pub permit: Option<OwnedSemaphorePermit>,
     idle_since: Instant,
     _driver: Driver,
 }
 
 impl Connection {
     pub fn new(target: Target, sender: SendRequest<HttpBody>, driver: Driver) -> Self {
-        Self { target, sender, idle_since: Instant::now(), _driver: driver }
+        Self { target, sender, permit: None, idle_since: Instant::now(), _driver: driver }
     }
 }
 
 pub(super) struct Pool {
-    exit: Arc<Exit>,
+    pub exit: Arc<Exit>,
     /// The one that was used last is the last.
     idle: Mutex<Vec<Connection>>,
 }
@@ -49,6 +52,8 @@ impl Pool {
 
     /// Keeps a connection whose last response was read to its end, unless somebody needs its place.
     pub fn put(&self, mut connection: Connection) {
+        // Released last, so that the next request of the call finds this connection.
+        let _permit = connection.permit.take();
         let mut idle = self.idle();
         if self.exit.share.has_room_for_idle() {
             connection.idle_since = Instant::now();

@@ -1,37 +1,49 @@
-//! Lists of keys that guests read in pages.
+//! Cursors for lists of keys that guests read in pages.
 
 use std::collections::BTreeMap;
 
-/// Lists that are remembered: who reads one for longer begins anew.
-const LISTS_MAX: usize = 64;
+/// Cursors that stay valid. Older ones expire.
+const CURSORS_MAX: usize = 1_024;
 
-/// Where each list goes on that somebody still reads, by the cursor that came with its last page.
+/// The positions behind the most recent pages, by the cursor that came with each.
 #[derive(Debug)]
 pub struct Cursors<T> {
-    lists: BTreeMap<u64, T>,
+    positions: BTreeMap<u64, T>,
     count: u64,
 }
 
 impl<T> Default for Cursors<T> {
     fn default() -> Self {
-        Self { lists: BTreeMap::new(), count: 0 }
+        Self { positions: BTreeMap::new(), count: 0 }
     }
 }
 
 impl<T> Cursors<T> {
-    /// Remembers where a list goes on. The cursor for that.
+    /// Stores a position, and returns its cursor.
     pub fn keep(&mut self, next: T) -> u64 {
         self.count += 1;
-        self.lists.insert(self.count, next);
-        if self.lists.len() > LISTS_MAX {
-            self.lists.pop_first();
+        self.positions.insert(self.count, next);
+        if self.positions.len() > CURSORS_MAX {
+            self.positions.pop_first();
         }
         self.count
     }
 
-    /// Where the list of a cursor goes on. An error is for the guest.
-    pub fn take(&mut self, cursor: u64) -> Result<T, String> {
-        let over = || "this list of keys was begun too long ago: begin anew".to_owned();
-        self.lists.remove(&cursor).ok_or_else(over)
+    /// The position of a cursor, which stays valid. The error is for the guest.
+    #[doc(hidden)]
+    pub fn get(&self, cursor: u64) -> Result<T, String>
+    where
+        T: Clone,
+    {
+        self.positions.get(&cursor).cloned().ok_or_else(expired)
     }
+
+    /// Removes a cursor, and returns its position. The error is for the guest.
+    pub fn take(&mut self, cursor: u64) -> Result<T, String> {
+        self.positions.remove(&cursor).ok_or_else(expired)
+    }
+}
+
+fn expired() -> String {
+    "this cursor has expired, or comes from another node: list the keys from the start".to_owned()
 }

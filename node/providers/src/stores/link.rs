@@ -1,87 +1,211 @@
-//! The connection to a server that all callers of a store share.
+//! The connection that all users of a store share, and the policy for retries.
+//!
+//! A request is repeated only if it cannot have been applied, or if it is a read.
 
-use crate::connect::{Asked, Exit};
+use crate::connect::Exit;
+use crate::health::Health;
 use crate::limit;
-use crate::share::{Idle, Place};
-use orbweave_model::Server;
-use orbweave_model::uses::Destination;
+use crate::share::Idle;
 use std::future::Future;
-use std::sync::{Arc, Weak};
-use std::time::Instant;
-use tokio::net::TcpStream;
-use tokio::sync::Mutex;
-use tokio::time::timeout;
+use std::pin::pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-/// A connection that is made when it is used first, and again after it broke.
-pub(super) struct Link<C>(Mutex<State<C>>);
+/// Requests are retried for so long, and only so long into an outage. Later ones fail quickly.
+const RETRY_FOR: Duration = Duration::from_millis(1_500);
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// If a response takes longer, the server may hang, so later requests get a new connection.
+const STALLED_AFTER: Duration = Duration::from_secs(2);
+/// A connection that was idle for longer is replaced: load balancers and NATs drop those without notice.
+const IDLE_MAX: Duration = Duration::from_secs(120);
+/// A guest's short timeout says nothing about the server.
+const OUTAGE_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 
-#[derive(Default)]
-enum State<C> {
-    #[default]
-    None,
-    Up(Arc<C>),
-    /// Since when, and why.
-    Down(Instant, String),
+pub(super) const TIMED_OUT: &str = "it did not answer in time";
+
+/// Why a request to a server failed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Fault {
+    /// The server works, and rejects this request. Nothing was applied.
+    Rejected(String),
+    /// Nothing was applied, and a retry may succeed.
+    Unavailable(String),
+    /// Nothing was applied, and a retry would fail the same way.
+    Unusable(String),
+    /// The request may have been applied.
+    Interrupted(String),
 }
 
-impl<C: Send + Sync + 'static> Link<C> {
-    /// It is closed while nobody uses it, if others need its place.
-    pub fn new(exit: &Exit) -> Arc<Self> {
-        let link = Arc::new(Self(Mutex::default()));
+impl Fault {
+    pub fn reason(&self) -> &str {
+        let (Self::Rejected(reason)
+        | Self::Unavailable(reason)
+        | Self::Unusable(reason)
+        | Self::Interrupted(reason)) = self;
+        reason
+    }
+}
+
+/// Whether a request may be repeated after it has reached the server.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Access {
+    Read,
+    Write,
+}
+
+/// Opens connections to the servers of one store.
+pub(super) trait Dial: Send + Sync + 'static {
+    type Connection: Send + Sync + 'static;
+
+    fn dial(&self) -> impl Future<Output = Result<Self::Connection, Fault>> + Send;
+
+    /// Whether it can take another request.
+    fn is_open(connection: &Self::Connection) -> bool;
+}
+
+/// A connection that is opened on first use, and again after it has broken.
+pub(super) struct Link<D: Dial> {
+    pub dialer: D,
+    /// As the manifest calls the store.
+    name: String,
+    health: Arc<Health>,
+    state: Mutex<State<D::Connection>>,
+    /// Held by the one request that connects.
+    dialing: tokio::sync::Mutex<()>,
+}
+
+struct State<C> {
+    /// The connection, and when it was last used.
+    open: Option<(Arc<C>, Instant)>,
+    /// The last failed attempt to connect.
+    refused: Option<(Instant, Fault)>,
+    /// The first failure since the last success.
+    failing_since: Option<Instant>,
+}
+
+impl<D: Dial> Link<D> {
+    /// Its connection is closed while idle if others need its place.
+    pub fn new(dialer: D, (name, url): (&str, &str), exit: &Exit) -> Arc<Self> {
+        let link = Arc::new(Self {
+            dialer,
+            name: name.to_owned(),
+            health: Health::of(exit, format!("keyvalue.{name}"), url),
+            state: Mutex::new(State { open: None, refused: None, failing_since: None }),
+            dialing: tokio::sync::Mutex::default(),
+        });
         let idle: Weak<dyn Idle> = Arc::<Self>::downgrade(&link);
         exit.share.add_idle(&idle);
         link
     }
 
-    /// The connection. One of the callers makes it, and the others wait for that.
-    pub async fn live<F: Future<Output = Result<C, String>>>(
+    /// Sends a request, with retries. The error is for the guest.
+    pub async fn request<T, F: Future<Output = Result<T, Fault>>>(
         &self,
-        connect: impl FnOnce() -> F,
-    ) -> Result<Arc<C>, String> {
-        let mut state = self.0.lock().await;
-        match &*state {
-            State::Up(live) => return Ok(Arc::clone(live)),
-            State::Down(since, why) if since.elapsed() < limit::STORE_REST => return Err(why.clone()),
-            _ => {}
+        (access, deadline): (Access, Instant),
+        send: impl Fn(Arc<D::Connection>) -> F,
+    ) -> Result<T, String> {
+        let (started, mut is_retry) = (Instant::now(), false);
+        loop {
+            let (reason, may_retry, is_unknown) = match self.attempt(deadline, &send).await {
+                Ok(response) => {
+                    self.succeeded();
+                    return Ok(response);
+                }
+                Err(Fault::Rejected(reason)) => {
+                    self.succeeded();
+                    return Err(self.error(&reason));
+                }
+                Err(Fault::Unavailable(reason)) => (reason, true, false),
+                Err(Fault::Unusable(reason)) => (reason, false, false),
+                Err(Fault::Interrupted(reason)) => (reason, access == Access::Read, access == Access::Write),
+            };
+            let now = Instant::now();
+            let since = started.min(*self.state().failing_since.get_or_insert(now));
+            let pause = if is_retry { RETRY_PAUSE } else { Duration::ZERO };
+            if !may_retry || now + pause >= deadline || (is_retry && now >= since + RETRY_FOR) {
+                if reason != TIMED_OUT || now - started >= OUTAGE_TIMEOUT_MIN {
+                    self.health.failed(&reason);
+                }
+                let unknown = if is_unknown { "; it may have been written" } else { "" };
+                return Err(self.error(&format!("{reason}{unknown}")));
+            }
+            if std::mem::replace(&mut is_retry, true) {
+                sleep(pause).await;
+            }
         }
-        // A caller who has less time than this gives up, and spoils nothing for others.
-        // In a box, or every operation would carry the state of a TLS handshake.
-        let connected = timeout(limit::STORE_CONNECT, Box::pin(connect())).await;
-        let connected = connected.unwrap_or_else(|_| Err("it did not answer in time".to_owned()));
-        let connected = connected.map(Arc::new);
-        *state = match &connected {
-            Ok(live) => State::Up(Arc::clone(live)),
-            Err(why) => State::Down(Instant::now(), why.clone()),
+    }
+
+    /// An error for the guest.
+    pub fn error(&self, reason: &str) -> String {
+        format!("the store {}: {reason}", self.name)
+    }
+
+    fn succeeded(&self) {
+        self.state().failing_since = None;
+        self.health.succeeded();
+    }
+
+    async fn attempt<T, F: Future<Output = Result<T, Fault>>>(
+        &self,
+        deadline: Instant,
+        send: &impl Fn(Arc<D::Connection>) -> F,
+    ) -> Result<T, Fault> {
+        let connection = match self.current() {
+            Some(connection) => connection,
+            // Boxed, or every request would carry the state of a TLS handshake.
+            None => timeout_at(deadline, Box::pin(self.connect()))
+                .await
+                .map_err(|_| Fault::Unavailable(TIMED_OUT.to_owned()))??,
         };
-        connected
+        let mut response = pin!(send(Arc::clone(&connection)));
+        if let Ok(response) = timeout_at(deadline.min(Instant::now() + STALLED_AFTER), &mut response).await {
+            return response;
+        }
+        // Requests in flight keep the connection until they end.
+        self.state().open.take_if(|(open, _)| Arc::ptr_eq(open, &connection));
+        timeout_at(deadline, response).await.unwrap_or_else(|_| Err(Fault::Interrupted(TIMED_OUT.to_owned())))
     }
 
-    /// A connection that hangs or broke is not used again. Those who wait for it have their own time.
-    pub fn give_up(&self, live: &Arc<C>) {
-        // Whoever has the lock now uses it too, and finds the same.
-        if let Ok(mut state) = self.0.try_lock()
-            && matches!(&*state, State::Up(now) if Arc::ptr_eq(now, live))
-        {
-            *state = State::None;
+    fn current(&self) -> Option<Arc<D::Connection>> {
+        let (mut state, now) = (self.state(), Instant::now());
+        state.open.take_if(|(connection, used)| !D::is_open(connection) || now - *used > IDLE_MAX);
+        let (connection, used) = state.open.as_mut()?;
+        *used = now;
+        Some(Arc::clone(connection))
+    }
+
+    /// One request connects, and the others wait for it. If it is cancelled, the next one takes over.
+    async fn connect(&self) -> Result<Arc<D::Connection>, Fault> {
+        let _dialing = self.dialing.lock().await;
+        if let Some(connection) = self.current() {
+            return Ok(connection);
         }
+        if let Some(fault) = self.recent_refusal() {
+            return Err(fault);
+        }
+        let dialed = timeout(limit::STORE_CONNECT, self.dialer.dial()).await;
+        let dialed = dialed.unwrap_or_else(|_| Err(Fault::Unavailable(TIMED_OUT.to_owned()))).map(Arc::new);
+        let (mut state, now) = (self.state(), Instant::now());
+        state.open = dialed.clone().ok().map(|connection| (connection, now));
+        state.refused = dialed.clone().err().map(|fault| (now, fault));
+        dialed
+    }
+
+    fn recent_refusal(&self) -> Option<Fault> {
+        let state = self.state();
+        let is_new = state.failing_since.is_none_or(|since| since.elapsed() < RETRY_FOR);
+        let rest = if is_new { RETRY_PAUSE } else { limit::STORE_REST };
+        state.refused.clone().filter(|(at, _)| at.elapsed() < rest).map(|(_, fault)| fault)
+    }
+
+    fn state(&self) -> MutexGuard<'_, State<D::Connection>> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl<C: Send + Sync> Idle for Link<C> {
+impl<D: Dial> Idle for Link<D> {
     fn close_one(&self) -> bool {
-        let Ok(mut state) = self.0.try_lock() else { return false };
-        let is_idle = matches!(&*state, State::Up(live) if Arc::strong_count(live) == 1);
-        if is_idle {
-            *state = State::None;
-        }
-        is_idle
+        self.state().open.take_if(|(connection, _)| Arc::strong_count(connection) == 1).is_some()
     }
-}
-
-/// Connects to the server of a store. The manifest names the host by the address of the store.
-pub(super) async fn reach(server: &Server, exit: &Exit) -> Result<(TcpStream, Place), String> {
-    let named: Vec<Destination> = server.destination().into_iter().collect();
-    let (host, port) = (&server.host, server.port);
-    let asked = Asked { host, port, usual: port, named: &named, field: "keyvalue" };
-    exit.connect(asked, limit::STORE_CONNECT).await.map_err(|refusal| refusal.to_string())
 }

@@ -143,7 +143,7 @@ impl Store for Memory {
 
     fn keys(&self, from: Option<u64>, _: Duration) -> Later<KeyPage> {
         let mut entries = self.entries();
-        let last = match from.map(|page| entries.pages.take(page)).transpose() {
+        let last = match from.map(|page| entries.pages.get(page)).transpose() {
             Ok(last) => last,
             Err(why) => return now(Err(why)),
         };
@@ -215,7 +215,10 @@ mod tests {
             }
         }
         assert_eq!(listed, all);
-        assert!(store.keys(Some(999), SOON).await.unwrap_err().contains("begin anew"));
+        assert!(store.keys(Some(999), SOON).await.unwrap_err().contains("from the start"));
+        let second = store.keys(None, SOON).await.unwrap().1;
+        let page = async || store.keys(second, SOON).await.unwrap().0;
+        assert_eq!(page().await, page().await, "a cursor can be used again");
     }
 
     #[tokio::test]

@@ -1,122 +1,65 @@
-//! Buckets of NATS JetStream. Each change of a key has a revision, by which numbers are counted and values compared
-//! and swapped, so that no other client's change is lost.
+//! Key-value buckets of NATS JetStream. Every change of a key has a revision, on which increments and
+//! compare-and-swap rely so that no other client's change is lost.
 
 mod bucket;
-mod client;
-mod protocol;
+mod connection;
+mod keys;
 
 use super::link::Link;
-use super::secret;
+use super::servers::Servers;
 use crate::connect::Exit;
 use crate::entered::entered;
+use crate::login::Secret;
 use crate::tls::Tls;
-use bucket::{Bucket, Lists};
-use client::Client;
-use futures::FutureExt;
-use orbweave_model::NatsUrl;
+use bucket::Bucket;
+use connection::Dialer;
+use keys::Lists;
+use orbweave_model::provider_url::NatsAddress;
 use orbweave_wasm::{KeyPage, Later, Store};
 use std::future::Future;
-use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::runtime::Handle;
-use tokio::time::timeout;
+use tokio::time::Instant;
 
-/// One store on a server.
+/// One store.
 pub(crate) struct Nats {
-    shared: Arc<Shared>,
+    link: Arc<Link<Dialer>>,
+    lists: Arc<Mutex<Lists>>,
     runtime: Handle,
 }
 
-struct Shared {
-    /// As the manifest calls it.
-    name: String,
-    url: NatsUrl,
-    secret: Option<(PathBuf, String)>,
-    exit: Arc<Exit>,
-    tls: Arc<Tls>,
-    link: Arc<Link<Client>>,
-    lists: Lists,
-}
-
 impl Nats {
-    /// Connects when it is used first. Within a tokio runtime.
+    /// Connects on first use. Call it within a tokio runtime.
     pub fn new(
-        name: &str,
-        url: NatsUrl,
-        secret: Option<(PathBuf, String)>,
+        names: (&str, &str),
+        NatsAddress { servers, bucket }: NatsAddress,
+        secret: Option<Secret>,
         (exit, tls): (&Arc<Exit>, &Arc<Tls>),
     ) -> Self {
-        let shared = Shared {
-            name: name.to_owned(),
-            url,
-            secret,
-            exit: Arc::clone(exit),
-            tls: Arc::clone(tls),
-            link: Link::new(exit),
-            lists: Lists::default(),
-        };
-        Self { shared: Arc::new(shared), runtime: Handle::current() }
+        let dialer = Dialer { servers: Arc::new(Servers::new(servers, secret, (exit, tls))), bucket };
+        Self { link: Link::new(dialer, names, exit), lists: Arc::default(), runtime: Handle::current() }
     }
 
-    fn run<T, F>(&self, within: Duration, work: impl FnOnce(Bucket) -> F + Send + 'static) -> Later<T>
-    where
-        T: Send + 'static,
-        F: Future<Output = Result<T, String>> + Send,
-    {
-        let shared = Arc::clone(&self.shared);
-        entered(&self.runtime, async move { shared.run(within, work).await })
-    }
-}
-
-impl Shared {
-    async fn run<T, F: Future<Output = Result<T, String>>>(
-        self: Arc<Self>,
+    fn run<T: Send + 'static, F: Future<Output = Result<T, String>> + Send + 'static>(
+        &self,
         within: Duration,
-        work: impl FnOnce(Bucket) -> F,
-    ) -> Result<T, String> {
-        let mut live = None;
-        let asked = async {
-            let client = live.insert(self.link.live(|| self.connect()).await?);
-            work(Bucket {
-                client: Arc::clone(client),
-                name: self.url.bucket.clone(),
-                lists: self.lists.clone(),
-            })
-            .await
-        };
-        let asked = timeout(within, asked).await;
-        let is_late = asked.is_err();
-        // One that hangs or broke is not used again.
-        if let Some(live) = live.filter(|live| is_late || live.is_closed()) {
-            self.link.give_up(&live);
-        }
-        let asked = asked.unwrap_or_else(|_| Err("it did not answer in time".to_owned()));
-        asked.map_err(|why| format!("the store {}: {why}", self.name))
-    }
-
-    async fn connect(&self) -> Result<Client, String> {
-        let login = match &self.secret {
-            Some(secret) => Some(secret::login(secret, &self.url.server, &self.exit).await?),
-            None => None,
-        };
-        Client::connect(&self.url.server, login, (&self.exit, &self.tls)).await
+        operation: impl FnOnce(Bucket) -> F,
+    ) -> Later<T> {
+        entered(
+            &self.runtime,
+            operation(Bucket { link: Arc::clone(&self.link), deadline: Instant::now() + within }),
+        )
     }
 }
 
 impl Store for Nats {
     fn get(&self, keys: Vec<String>, within: Duration) -> Later<Vec<Option<Vec<u8>>>> {
-        if keys.is_empty() {
-            return std::future::ready(Ok(Vec::new())).boxed();
-        }
         self.run(within, move |bucket| async move { bucket.get(&keys).await })
     }
 
     fn set(&self, changes: Vec<(String, Option<Vec<u8>>)>, within: Duration) -> Later<()> {
-        if changes.is_empty() {
-            return std::future::ready(Ok(())).boxed();
-        }
-        self.run(within, move |bucket| async move { bucket.set(&changes).await })
+        self.run(within, move |bucket| async move { bucket.set(changes).await })
     }
 
     fn add(&self, key: String, delta: i64, within: Duration) -> Later<i64> {
@@ -124,10 +67,11 @@ impl Store for Nats {
     }
 
     fn swap(&self, key: String, was: Option<Vec<u8>>, value: Vec<u8>, within: Duration) -> Later<bool> {
-        self.run(within, move |bucket| async move { bucket.swap(&key, was.as_deref(), &value).await })
+        self.run(within, move |bucket| async move { bucket.swap(&key, was.as_deref(), value.into()).await })
     }
 
     fn keys(&self, from: Option<u64>, within: Duration) -> Later<KeyPage> {
-        self.run(within, move |bucket| async move { bucket.keys(from).await })
+        let lists = Arc::clone(&self.lists);
+        self.run(within, move |bucket| async move { keys::page(&bucket, &lists, from).await })
     }
 }

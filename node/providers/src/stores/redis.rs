@@ -1,230 +1,248 @@
-//! Redis and Valkey. A server that does not answer costs its callers an error within their time.
+//! Redis and Valkey: a single server, a primary with replicas or sentinels, or a cluster.
 
-use super::link::{self, Link};
-use super::reply::Bounded;
-use super::{TooMuch, check_keys, secret};
-use crate::connect::{Driver, Exit};
+mod cluster;
+mod dialer;
+mod node;
+mod reply;
+
+use super::link::{Access, Fault, Link};
+use super::servers::Servers;
+use super::{TooMuch, check_keys};
+use crate::connect::Exit;
 use crate::entered::entered;
 use crate::limit;
-use crate::share::Place;
+use crate::login::Secret;
 use crate::tls::Tls;
-use futures::FutureExt;
-use orbweave_model::StoreUrl;
+use dialer::{Connection, Dialer};
+use futures::{FutureExt, StreamExt, TryStreamExt, stream};
+use orbweave_model::provider_url::RedisAddress;
 use orbweave_wasm::{KeyPage, Later, Store};
-use redis::aio::MultiplexedConnection;
-use redis::{AsyncConnectionConfig, RedisConnectionInfo, RedisError, cmd};
+use redis::{Cmd, FromRedisValue, cmd};
 use std::future::Future;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::runtime::Handle;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout_at};
 
-/// Sets a key if it has the value that it had: `""` stands for none, `"=…"` for one.
+/// Sets a key if it has the expected value, which is the first argument without its leading `=`.
 const SWAP: &str = "local now = redis.call('GET', KEYS[1])
 if (now and '=' .. now or '') ~= ARGV[1] then return 0 end
 redis.call('SET', KEYS[1], ARGV[2])
 return 1";
+/// Commands of one operation that are in flight in a cluster, which takes one key at a time.
+const CONCURRENT_MAX: usize = 16;
 
-/// One store on a server.
-#[derive(Clone)]
-pub(crate) struct Redis(Arc<Shared>);
+type Change = (String, Option<Vec<u8>>);
 
-struct Shared {
-    /// As the manifest calls it.
-    name: String,
-    url: StoreUrl,
-    secret: Option<(PathBuf, String)>,
-    exit: Arc<Exit>,
-    tls: Arc<Tls>,
-    link: Arc<Link<Live>>,
+/// One store.
+pub(crate) struct Redis {
+    shared: Arc<Shared>,
     runtime: Handle,
 }
 
-/// A connection, which is closed with the last who uses it.
-struct Live {
-    connection: MultiplexedConnection,
-    too_long: Arc<AtomicBool>,
-    _driver: Driver,
+struct Shared {
+    link: Arc<Link<Dialer>>,
+    /// A second connection for transactions with `WATCH`, which concerns a whole connection. One runs at a time.
+    watching: tokio::sync::Mutex<Arc<Link<Dialer>>>,
+    /// The server has refused a script.
+    lacks_scripts: AtomicBool,
 }
 
 impl Redis {
-    /// Connects when it is used first. Within a tokio runtime.
+    /// Connects on first use. Call it within a tokio runtime.
     pub fn new(
-        name: &str,
-        url: StoreUrl,
-        secret: Option<(PathBuf, String)>,
+        names: (&str, &str),
+        address: RedisAddress,
+        secret: Option<Secret>,
         (exit, tls): (&Arc<Exit>, &Arc<Tls>),
     ) -> Self {
-        Self(Arc::new(Shared {
-            name: name.to_owned(),
-            url,
-            secret,
-            exit: Arc::clone(exit),
-            tls: Arc::clone(tls),
-            link: Link::new(exit),
-            runtime: Handle::current(),
-        }))
+        let RedisAddress { servers, primary, database } = address;
+        let dialer = Dialer::new(Servers::new(servers, secret, (exit, tls)), primary, database);
+        let shared = Shared {
+            link: Link::new(dialer.clone(), names, exit),
+            watching: Link::new(dialer, names, exit).into(),
+            lacks_scripts: AtomicBool::new(false),
+        };
+        Self { shared: Arc::new(shared), runtime: Handle::current() }
     }
 
-    /// Does something over the connection.
-    fn run<T, F>(
+    fn run<T: Send + 'static, F: Future<Output = Result<T, String>> + Send + 'static>(
         &self,
-        within: Duration,
-        work: impl FnOnce(MultiplexedConnection) -> F + Send + 'static,
-    ) -> Later<T>
-    where
-        T: Send + 'static,
-        F: Future<Output = Result<T, RedisError>> + Send,
-    {
-        let shared = Arc::clone(&self.0);
-        entered(&self.0.runtime, async move { shared.run(within, work).await })
+        (keys, within): (Result<(), TooMuch>, Duration),
+        operation: impl FnOnce(Arc<Shared>, Instant) -> F,
+    ) -> Later<T> {
+        match keys {
+            Ok(()) => entered(&self.runtime, operation(Arc::clone(&self.shared), Instant::now() + within)),
+            Err(too_long) => std::future::ready(Err(too_long.into())).boxed(),
+        }
     }
 }
 
 impl Shared {
-    async fn run<T, F: Future<Output = Result<T, RedisError>>>(
+    async fn query<T: FromRedisValue>(&self, terms: (Access, Instant), command: &Cmd) -> Result<T, String> {
+        self.link.request(terms, |connection| async move { connection.query(command).await }).await
+    }
+
+    async fn get(&self, keys: &[String], deadline: Instant) -> Result<Vec<Option<Vec<u8>>>, String> {
+        let terms = (Access::Read, deadline);
+        // `MGET` treats a key of another type as missing, and `GET` fails.
+        let mut all = cmd("MGET");
+        let all = &*all.arg(keys);
+        let together = |connection: Arc<Connection>| async move {
+            match *connection {
+                Connection::Cluster(_) if keys.len() > 1 => Ok(None),
+                _ => connection.query(all).await.map(Some),
+            }
+        };
+        match self.link.request(terms, together).await? {
+            Some(values) => Ok(values),
+            None => Box::pin(self.get_each(keys, terms)).await,
+        }
+    }
+
+    async fn get_each(
         &self,
-        within: Duration,
-        work: impl FnOnce(MultiplexedConnection) -> F,
-    ) -> Result<T, String> {
-        let of = |why: String| format!("the store {}: {why}", self.name);
-        let mut live = None;
-        let asked = async {
-            let connection = live.insert(self.link.live(|| self.connect()).await?).connection.clone();
-            Ok(work(connection).await)
+        keys: &[String],
+        terms: (Access, Instant),
+    ) -> Result<Vec<Option<Vec<u8>>>, String> {
+        let get = |at: usize| async move {
+            self.query::<(Option<Vec<u8>>,)>(terms, cmd("MGET").arg(&keys[at])).await
         };
-        let asked = timeout(within, asked).await;
-        let Some(live) = live else {
-            return Err(of(match asked {
-                Ok(Err(why)) => why,
-                _ => "it did not answer in time".to_owned(),
-            }));
+        let mut responses = stream::iter(0..keys.len()).map(get).buffered(CONCURRENT_MAX);
+        let (mut values, mut bytes) = (Vec::new(), 0);
+        while let Some((value,)) = responses.try_next().await? {
+            bytes += value.as_ref().map_or(0, Vec::len);
+            if bytes > limit::ANSWER_BYTES_MAX {
+                return Err(self.link.error(&TooMuch::Answer.to_string()));
+            }
+            values.push(value);
+        }
+        Ok(values)
+    }
+
+    /// Atomic, except in a cluster.
+    async fn set(&self, changes: Vec<Change>, deadline: Instant) -> Result<(), String> {
+        let terms = (Access::Write, deadline);
+        // Of two changes to one key the later one counts, although a cluster gets them concurrently.
+        let changes: std::collections::BTreeMap<_, _> = changes.into_iter().collect();
+        let commands: Vec<Cmd> =
+            changes.into_iter().map(|(key, value)| change(&key, value.as_deref())).collect();
+        let commands = &commands[..];
+        let together = |connection: Arc<Connection>| async move {
+            match (&*connection, commands) {
+                (_, [only]) => connection.query::<()>(only).await.map(|()| true),
+                (Connection::Single(node), _) => node.transaction(commands).await,
+                (Connection::Cluster(_), _) => Ok(false),
+            }
         };
-        match asked {
-            Ok(Ok(Ok(answer))) => Ok(answer),
-            Ok(Err(why)) => Err(of(why)),
-            Ok(Ok(Err(error))) => {
-                if error.is_io_error() || error.is_unrecoverable_error() {
-                    self.link.give_up(&live);
+        if self.link.request(terms, together).await? {
+            return Ok(());
+        }
+        let set = |at: usize| self.query::<()>(terms, &commands[at]);
+        let each = stream::iter(0..commands.len()).map(set).buffer_unordered(CONCURRENT_MAX).try_collect();
+        each.await.map_err(|error| format!("{error}; other keys may have been written"))
+    }
+
+    async fn swap(
+        &self,
+        key: &str,
+        was: Option<&[u8]>,
+        value: &[u8],
+        deadline: Instant,
+    ) -> Result<bool, String> {
+        let terms = (Access::Write, deadline);
+        let Some(was) = was else {
+            let created: Option<String> = self.query(terms, cmd("SET").arg(key).arg(value).arg("NX")).await?;
+            return Ok(created.is_some());
+        };
+        if !self.lacks_scripts.load(Relaxed) {
+            let mut script = cmd("EVAL");
+            let script = &*script.arg(SWAP).arg(1).arg(key).arg([b"=", was].concat()).arg(value);
+            let run = |connection: Arc<Connection>| async move {
+                match connection.query(script).await {
+                    Err(Fault::Rejected(reason)) if refuses_scripts(&reason) => Ok(None),
+                    result => result.map(Some),
                 }
-                let is_too_long = live.too_long.load(Relaxed);
-                Err(of(if is_too_long { TooMuch::Answer.into() } else { error.to_string() }))
-            }
-            Err(_) => {
-                self.link.give_up(&live);
-                Err(of("it did not answer in time".to_owned()))
+            };
+            match self.link.request(terms, run).await? {
+                Some(is_swapped) => return Ok(is_swapped),
+                None => self.lacks_scripts.store(true, Relaxed),
             }
         }
-    }
-
-    async fn connect(&self) -> Result<Live, String> {
-        let StoreUrl { server, database } = &self.url;
-        let mut info = RedisConnectionInfo::default().set_db((*database).into()).set_skip_set_lib_name();
-        if let Some(secret) = &self.secret {
-            let login = secret::login(secret, server, &self.exit).await?;
-            info = info.set_password(login.password);
-            if let Some(user) = login.user {
-                info = info.set_username(user);
+        let waited = timeout_at(deadline, self.watching.lock()).await;
+        let link = waited.map_err(|_| self.link.error(super::link::TIMED_OUT))?;
+        let swap = |connection: Arc<Connection>| async move {
+            match &*connection {
+                Connection::Single(node) => node.swap_by_watch(key, was, value).await,
+                Connection::Cluster(_) => {
+                    self.lacks_scripts.store(false, Relaxed);
+                    Err(Fault::Rejected(
+                        "compare-and-swap in a cluster needs EVAL: allow it for this user".into(),
+                    ))
+                }
             }
-        }
-        let (stream, place) = link::reach(server, &self.exit).await?;
-        if server.scheme.is_tls() {
-            let stream = self.tls.greet(&server.host, stream).await.map_err(|e| format!("TLS: {e}"))?;
-            self.log_in(&info, stream, place).await
-        } else {
-            self.log_in(&info, stream, place).await
-        }
-    }
-
-    async fn log_in(
-        &self,
-        info: &RedisConnectionInfo,
-        stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
-        place: Place,
-    ) -> Result<Live, String> {
-        let too_long = Arc::default();
-        let stream = Bounded::new(stream, &too_long);
-        // Each caller has a time of its own.
-        let config = AsyncConnectionConfig::new().set_response_timeout(None).set_connection_timeout(None);
-        let (connection, driver) = MultiplexedConnection::new_with_config(info, stream, config)
-            .await
-            .map_err(|error| error.to_string())?;
-        let driver = self.runtime.spawn(async move {
-            let _place = place;
-            driver.await;
-        });
-        Ok(Live { connection, too_long, _driver: Driver(driver.abort_handle()) })
+        };
+        link.request(terms, swap).await
     }
 }
 
-fn refused<T: Send + 'static>(why: TooMuch) -> Later<T> {
-    std::future::ready(Err(why.into())).boxed()
+fn change(key: &str, value: Option<&[u8]>) -> Cmd {
+    let mut command = cmd(if value.is_some() { "SET" } else { "DEL" });
+    command.arg(key).arg(value);
+    command
+}
+
+/// Whether an error says that `EVAL` is forbidden or unknown.
+fn refuses_scripts(reason: &str) -> bool {
+    let reason = reason.to_ascii_lowercase();
+    ["'eval' command", "unknown command", "not allowed", "disabled"].iter().any(|sign| reason.contains(sign))
+}
+
+/// The command that lists the keys from a cursor on.
+fn scan(cursor: u64) -> Cmd {
+    let mut command = cmd("SCAN");
+    command.arg(cursor).arg("COUNT").arg(limit::KEYS_LISTED_MAX);
+    command
 }
 
 impl Store for Redis {
     fn get(&self, keys: Vec<String>, within: Duration) -> Later<Vec<Option<Vec<u8>>>> {
-        if keys.is_empty() {
-            return std::future::ready(Ok(Vec::new())).boxed();
-        }
-        if let Err(too_long) = check_keys(keys.iter()) {
-            return refused(too_long);
-        }
-        self.run(within, move |mut connection| async move {
-            cmd("MGET").arg(keys).query_async(&mut connection).await
+        self.run((check_keys(keys.iter()), within), |shared, deadline| async move {
+            if keys.is_empty() { Ok(Vec::new()) } else { shared.get(&keys, deadline).await }
         })
     }
 
-    fn set(&self, changes: Vec<(String, Option<Vec<u8>>)>, within: Duration) -> Later<()> {
-        if changes.is_empty() {
-            return std::future::ready(Ok(())).boxed();
-        }
-        if let Err(too_long) = check_keys(changes.iter().map(|(key, _)| key)) {
-            return refused(too_long);
-        }
-        self.run(within, move |mut connection| async move {
-            let mut all = redis::pipe();
-            if changes.len() > 1 {
-                all.atomic();
-            }
-            for (key, value) in changes {
-                match value {
-                    Some(value) => all.cmd("SET").arg(key).arg(value).ignore(),
-                    None => all.cmd("DEL").arg(key).ignore(),
-                };
-            }
-            all.query_async(&mut connection).await
+    fn set(&self, changes: Vec<Change>, within: Duration) -> Later<()> {
+        self.run((check_keys(changes.iter().map(|(key, _)| key)), within), |shared, deadline| async move {
+            if changes.is_empty() { Ok(()) } else { shared.set(changes, deadline).await }
         })
     }
 
     fn add(&self, key: String, delta: i64, within: Duration) -> Later<i64> {
-        if let Err(too_long) = check_keys([&key].into_iter()) {
-            return refused(too_long);
-        }
-        self.run(within, move |mut connection| async move {
-            cmd("INCRBY").arg(key).arg(delta).query_async(&mut connection).await
+        self.run((check_keys([&key].into_iter()), within), |shared, deadline| async move {
+            shared.query((Access::Write, deadline), cmd("INCRBY").arg(key).arg(delta)).await
         })
     }
 
     fn swap(&self, key: String, was: Option<Vec<u8>>, value: Vec<u8>, within: Duration) -> Later<bool> {
-        if let Err(too_long) = check_keys([&key].into_iter()) {
-            return refused(too_long);
-        }
-        let was = was.map_or_else(Vec::new, |was| [&b"="[..], &was].concat());
-        self.run(within, move |mut connection| async move {
-            let mut swap = cmd("EVAL");
-            swap.arg(SWAP).arg(1).arg(key).arg(was).arg(value).query_async(&mut connection).await
+        self.run((check_keys([&key].into_iter()), within), |shared, deadline| async move {
+            shared.swap(&key, was.as_deref(), &value, deadline).await
         })
     }
 
     fn keys(&self, from: Option<u64>, within: Duration) -> Later<KeyPage> {
-        self.run(within, move |mut connection| async move {
-            let mut scan = cmd("SCAN");
-            scan.arg(from.unwrap_or(0)).arg("COUNT").arg(limit::KEYS_LISTED_MAX);
-            let (next, keys): (u64, Vec<Vec<u8>>) = scan.query_async(&mut connection).await?;
-            // Other programs may have keys that are no text, which no component can name.
+        self.run((Ok(()), within), |shared, deadline| async move {
+            let cursor = from.unwrap_or(0);
+            let page = |connection: Arc<Connection>| async move {
+                match &*connection {
+                    Connection::Single(node) => node.query(&scan(cursor)).await,
+                    Connection::Cluster(cluster) => cluster.scan(cursor).await,
+                }
+            };
+            let (next, keys): (u64, Vec<Vec<u8>>) =
+                shared.link.request((Access::Read, deadline), page).await?;
+            // Other programs may have keys that are not text, which no component can name.
             let keys = keys.into_iter().filter_map(|key| String::from_utf8(key).ok()).collect();
             Ok((keys, (next != 0).then_some(next)))
         })

@@ -90,6 +90,11 @@ impl Switch {
         Arc::new(Opened { switch: Arc::clone(self), listed: Arc::default() })
     }
 
+    /// The current provider, for a probe.
+    pub fn current(&self) -> Arc<dyn Store> {
+        Arc::clone(&self.state().store)
+    }
+
     /// Begins to take notes. Whether anything was written before.
     pub(super) fn begin(&self, migration: u64) -> bool {
         let mut state = self.state();

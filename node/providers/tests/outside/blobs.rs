@@ -6,7 +6,6 @@ use crate::names::{LOOPBACK, node_with};
 use orbweave_model::uses::{ContainerUse, Uses};
 use orbweave_wasm::{Container, Providers};
 use std::io::{BufRead, BufReader};
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
@@ -15,7 +14,9 @@ use std::time::{Duration, Instant};
 /// A server with one bucket and one login. It ends with the test.
 pub struct S3 {
     process: Child,
-    port: u16,
+    pub port: u16,
+    /// Temporary keys, as `aws sts assume-role` prints them.
+    pub session: String,
     secrets: tempfile::TempDir,
 }
 
@@ -40,15 +41,13 @@ impl S3 {
             server.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
         let mut line = String::new();
         BufReader::new(process.stdout.take().unwrap()).read_line(&mut line).unwrap();
-        let text = |field: &str| {
-            let (_, rest) = line.split_once(&format!("\"{field}\": ")).unwrap_or_else(|| panic!("{line}"));
-            rest.split([',', '}']).next().unwrap().trim_matches('"').to_owned()
-        };
+        let about: serde_json::Value = serde_json::from_str(&line).unwrap();
+        let text = |field: &str| about[field].to_string().trim_matches('"').to_owned();
         let port = text("port").parse().unwrap();
         let secrets = tempfile::tempdir().unwrap();
         let login = format!("http://{}:{}@s3.test:{port}\nfor: shop\n", text("key"), text("secret"));
         write_login(secrets.path(), &login);
-        Some(Self { process, port, secrets })
+        Some(Self { process, port, session: text("session"), secrets })
     }
 
     /// What a manifest says of it, and what a node grants then.
@@ -64,9 +63,7 @@ impl S3 {
 }
 
 fn write_login(secrets: &Path, text: &str) {
-    let login = secrets.join("s3-key");
-    std::fs::write(&login, text).unwrap();
-    std::fs::set_permissions(&login, std::fs::Permissions::from_mode(0o600)).unwrap();
+    crate::process::write_private(&secrets.join("s3-key"), text);
 }
 
 /// One container, `images`.

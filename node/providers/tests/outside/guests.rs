@@ -216,3 +216,59 @@ async fn objects_stream_between_guests_and_their_containers() {
     let (service, _) = start(&bench, &component, s3.grant(&[LOOPBACK], "shop")).await;
     use_container(&service).await;
 }
+
+/// Calls `get-many` for one key, and exits with 0 if it gets one element whose value is present.
+const SPIN_GET_MANY: &str = r#"(component
+  (import "wasi:keyvalue/store@0.2.0-draft2" (instance $store
+    (export "bucket" (type $b (sub resource)))
+    (type $e0 (variant (case "no-such-store") (case "access-denied") (case "other" string)))
+    (export "error" (type $e (eq $e0)))
+    (export "open" (func (param "identifier" string) (result (result (own $b) (error $e)))))))
+  (alias export $store "bucket" (type $bucket))
+  (alias export $store "error" (type $error))
+  (import "wasi:keyvalue/batch@0.2.0-draft2" (instance $batch
+    (alias outer 1 $bucket (type $b0)) (export "bucket" (type $b (eq $b0)))
+    (alias outer 1 $error (type $e0)) (export "error" (type $e (eq $e0)))
+    (export "get-many" (func (param "bucket" (borrow $b)) (param "keys" (list string))
+      (result (result (list (tuple string (option (list u8)))) (error $e)))))
+    (export "set-many" (func (param "bucket" (borrow $b)) (param "key-values" (list (tuple string (list u8))))
+      (result (result (error $e)))))))
+  (core module $heap
+    (memory (export "memory") 1)
+    (global $top (mut i32) (i32.const 1024))
+    (func (export "realloc") (param i32 i32 i32 i32) (result i32)
+      (global.set $top (i32.add (global.get $top) (i32.const 256))) (global.get $top)))
+  (core instance $heap (instantiate $heap))
+  (alias core export $heap "memory" (core memory $memory))
+  (alias core export $heap "realloc" (core func $realloc))
+  (core func $open (canon lower (func $store "open") (memory $memory) (realloc $realloc)))
+  (core func $get (canon lower (func $batch "get-many") (memory $memory) (realloc $realloc)))
+  (core func $set (canon lower (func $batch "set-many") (memory $memory) (realloc $realloc)))
+  (core module $main
+    (import "heap" "memory" (memory 1))
+    (import "host" "open" (func $open (param i32 i32 i32)))
+    (import "host" "get" (func $get (param i32 i32 i32 i32)))
+    (import "host" "set" (func $set (param i32 i32 i32 i32)))
+    ;; The name serves as store, key and value. At 16 are two strings that point to it.
+    (data (i32.const 0) "sessions")
+    (data (i32.const 16) "\00\00\00\00\08\00\00\00\00\00\00\00\08\00\00\00")
+    (func (export "run") (result i32)
+      (call $open (i32.const 0) (i32.const 8) (i32.const 64))
+      (call $set (i32.load (i32.const 68)) (i32.const 16) (i32.const 1) (i32.const 96))
+      (call $get (i32.load (i32.const 68)) (i32.const 16) (i32.const 1) (i32.const 128))
+      (i32.eqz (i32.and (i32.eq (i32.load (i32.const 136)) (i32.const 1))
+        (i32.load8_u offset=8 (i32.load (i32.const 132)))))))
+  (core instance $main (instantiate $main (with "heap" (instance $heap))
+    (with "host" (instance (export "open" (func $open)) (export "get" (func $get)) (export "set" (func $set))))))
+  (func $run (result (result)) (canon lift (core func $main "run")))
+  (instance $cli (export "run" (func $run)))
+  (export "wasi:cli/run@0.2.0" (instance $cli)))"#;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn get_many_works_as_spin_declares_it() {
+    let (bench, (node, _), mut uses) = (bench(), node(&[], &[]), Uses::default());
+    uses.stores.insert("sessions".to_owned(), StoreUse::default());
+    let component = crate::support::text("spin", SPIN_GET_MANY);
+    let (service, _) = start(&bench, &component, node.grant("shop", &uses)).await;
+    assert_eq!(run(&service, &[]).await, "");
+}

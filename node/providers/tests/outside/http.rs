@@ -7,7 +7,7 @@ use http::{Request, Response};
 use http_body::Frame;
 use http_body_util::{BodyExt, Empty, Full, StreamBody};
 use orbweave_model::uses::StoreUse;
-use orbweave_wasm::{HttpBody, HttpError, HttpFailure, Providers, Timeouts};
+use orbweave_wasm::{Caller, HttpBody, HttpError, HttpFailure, Providers, Timeouts};
 use rustls::RootCertStore;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
@@ -116,7 +116,8 @@ async fn all_connections_of_a_node_have_one_bound_whatever_they_are_for() {
     }
     let other = node.grant("other", &uses);
     let late = send(&other, &stall, SHORT).await.err().unwrap();
-    assert!(matches!(late.code, HttpError::ConnectionTimeout), "{late:?}");
+    assert!(matches!(late.code, HttpError::ConnectionLimitReached), "{late:?}");
+    assert!(late.why.unwrap().contains("the node's limit of 4 connections"));
     assert!(other.network.as_ref().unwrap().socket().is_none());
     let sessions = other.stores.as_ref().unwrap().open("sessions").unwrap();
     assert!(sessions.get(vec!["a".into()], SHORT).await.unwrap_err().contains("in time"));
@@ -159,7 +160,8 @@ async fn a_connection_is_used_again_and_there_is_a_bounded_number() {
         open.push(send(&providers, &format!("{here}/stall"), SOON).await.unwrap());
     }
     let late = send(&providers, &here, SHORT).await.err().unwrap();
-    assert!(matches!(late.code, HttpError::ConnectionTimeout), "{late:?}");
+    assert!(matches!(late.code, HttpError::ConnectionLimitReached), "{late:?}");
+    assert!(late.why.unwrap().contains("the workload's limit of 64 connections"));
     open.pop();
     text(send(&providers, &here, SOON).await.unwrap()).await;
     assert_eq!(server.connections(), most + 1);
@@ -175,7 +177,7 @@ async fn a_request_that_waits_for_a_connection_gets_the_place_of_one_that_is_don
     let [here, there] = named.map(|host| format!("http://{host}/"));
     let mut open = Vec::new();
     for _ in 0..orbweave_providers::limit::CONNECTIONS_EACH_MAX {
-        open.push(send(&providers, &here, SOON).await.unwrap());
+        open.push(send(&providers, &format!("{here}large"), SOON).await.unwrap());
     }
     let waiting = send(&providers, &there, SOON);
     let done = async {
@@ -184,6 +186,33 @@ async fn a_request_that_waits_for_a_connection_gets_the_place_of_one_that_is_don
     };
     let (answer, _) = tokio::join!(waiting, done);
     assert!(answer.is_ok());
+}
+
+#[tokio::test]
+async fn unread_small_responses_hold_no_connection_and_one_call_cannot_take_all() {
+    let server = Server::start().await;
+    let (node, _) = node(&[("api.test", "127.0.0.1")], &[LOOPBACK]);
+    let host = format!("api.test:{}", server.port);
+    let client = node.grant("shop", &http(std::slice::from_ref(&host))).http.unwrap();
+    let send = |caller: &Caller, path: &str, within| {
+        let body = Empty::<Bytes>::new().map_err(|e| match e {}).boxed_unsync();
+        let request = Request::get(format!("http://{host}{path}")).extension(caller.clone()).body(body);
+        client.send(request.unwrap(), Timeouts::each(within))
+    };
+    let (greedy, other) = (Caller::default(), Caller::default());
+    for (path, ending) in [("/", host.as_str()), ("/chunked", "second")] {
+        let unread = futures::future::try_join_all((0..200).map(|_| send(&greedy, path, SOON))).await;
+        for response in unread.unwrap() {
+            assert!(text(response).await.ends_with(ending));
+        }
+    }
+    let open = futures::future::try_join_all((0..49).map(|_| send(&greedy, "/stall", SOON))).await.unwrap();
+    let refused = send(&greedy, "/", SHORT).await.err().unwrap();
+    assert!(refused.why.unwrap().contains("the limit of 48 parallel requests"));
+    for _ in 0..3 {
+        text(send(&other, "/", SOON).await.unwrap()).await;
+    }
+    drop(open);
 }
 
 #[tokio::test]

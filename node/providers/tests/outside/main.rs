@@ -2,12 +2,16 @@
 //! those that a test makes up, and whatever would leave the machine is refused by the test's own connector.
 
 mod blobs;
+mod buckets;
 mod container;
 mod guests;
 mod http;
 mod names;
 mod nats;
+mod nats_failover;
+mod process;
 mod redis;
+mod redis_failover;
 mod secrets;
 mod server;
 #[path = "../../../wasm/tests/runtime/support.rs"]

@@ -116,7 +116,7 @@ async fn values_of_a_bucket_are_kept_counted_swapped_and_listed() {
         }
     }
     assert_eq!((keys.len(), pages), (1_203, 2));
-    assert!(store.keys(Some(99), SOON).await.unwrap_err().contains("begin anew"));
+    assert!(store.keys(Some(99), SOON).await.unwrap_err().contains("from the start"));
     for key in ["a b", "", "a..b", "*", ">", "a\r\nPUB x 0"] {
         assert!(store.get(vec![key.into()], SOON).await.unwrap_err().contains("no key for NATS"), "{key}");
     }

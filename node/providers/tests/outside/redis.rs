@@ -3,7 +3,6 @@
 use crate::names::{LOOPBACK, node_with};
 use orbweave_model::uses::{StoreUse, Uses};
 use orbweave_wasm::{Providers, Store};
-use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
@@ -29,9 +28,7 @@ impl Drop for Redis {
 }
 
 fn write_login(secrets: &Path, text: &str) {
-    let login = secrets.join("cache-login");
-    std::fs::write(&login, text).unwrap();
-    std::fs::set_permissions(&login, std::fs::Permissions::from_mode(0o600)).unwrap();
+    crate::process::write_private(&secrets.join("cache-login"), text);
 }
 
 impl Redis {
@@ -200,7 +197,11 @@ async fn a_server_that_never_answers_keeps_no_connection_and_one_that_answers_wi
     }
     let endless = async {
         let (mut stream, _) = listener.accept().await.unwrap();
-        stream.write_all(b"*1\r\n$100000000000\r\n").await.unwrap();
+        // The first two commands ask for its role and its cluster.
+        for reply in ["-ERR unknown\r\n", "-ERR unknown\r\n", "*1\r\n$100000000000\r\n"] {
+            assert!(stream.read(&mut [0; 1_024]).await.unwrap() > 0);
+            stream.write_all(reply.as_bytes()).await.unwrap();
+        }
         while stream.write_all(&[0; 1 << 16]).await.is_ok() {}
     };
     let (answer, ()) = tokio::join!(store.get(vec!["a".into()], SOON), endless);

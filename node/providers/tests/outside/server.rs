@@ -89,6 +89,14 @@ async fn answer(request: Request<Incoming>) -> Result<Response<Body>, Infallible
         "/echo" => Response::new(request.into_body().map_err(|_| unreachable!()).boxed_unsync()),
         "/authorization" => text(request.headers()[header::AUTHORIZATION].to_str().unwrap().to_owned()),
         "/never" => std::future::pending().await,
+        "/large" => text("x".repeat(1 << 20)),
+        "/chunked" => {
+            let chunks = stream::iter(["first", "second"]).then(async |chunk| {
+                tokio::time::sleep(std::time::Duration::from_millis(5)).await;
+                Ok(Frame::data(Bytes::from(chunk)))
+            });
+            Response::new(StreamBody::new(chunks).boxed_unsync())
+        }
         // A piece, and then nothing more.
         "/stall" => {
             let first = stream::once(async { Ok(Frame::data(Bytes::from("begun"))) });

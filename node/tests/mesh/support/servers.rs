@@ -11,6 +11,7 @@ pub const PASSWORD: &str = "battery-staple";
 /// It ends with this.
 pub struct Server {
     pub port: u16,
+    command: Command,
     process: Child,
     _folder: tempfile::TempDir,
 }
@@ -34,12 +35,22 @@ impl Server {
         Some(server)
     }
 
+    pub fn kill(&mut self) {
+        let _ = self.process.kill();
+        let _ = self.process.wait();
+    }
+
+    pub fn restart(&mut self) {
+        self.kill();
+        self.process = self.command.spawn().unwrap();
+    }
+
     fn start(program: &str, flags: &[&str]) -> Option<Self> {
         let (port, folder) = (ports::four(), tempfile::tempdir().unwrap());
         let mut command = Command::new(program);
         command.args(flags).args(["--port", &port.to_string()]).current_dir(folder.path());
         match command.stdout(Stdio::null()).stderr(Stdio::null()).spawn() {
-            Ok(process) => Some(Self { port, process, _folder: folder }),
+            Ok(process) => Some(Self { port, command, process, _folder: folder }),
             Err(e) if std::env::var_os("CI").is_none() => {
                 println!("SKIPPED, nothing was tested: {program}: {e}");
                 None
@@ -51,7 +62,6 @@ impl Server {
 
 impl Drop for Server {
     fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
+        self.kill();
     }
 }

@@ -3,8 +3,9 @@
 use super::{Answer, Bucket, Error};
 use crate::state::State;
 use generated::wasi::keyvalue::{atomics, batch, store};
-use wasmtime::Result;
-use wasmtime::component::{HasSelf, Linker, Resource};
+use wasmtime::component::types::ComponentItem;
+use wasmtime::component::{Component, HasSelf, Linker, Resource, Type};
+use wasmtime::{Engine, Result, StoreContextMut};
 
 mod generated {
     wasmtime::component::bindgen!({
@@ -53,6 +54,54 @@ pub(super) fn add_to_linker(linker: &mut Linker<State>) -> Result<()> {
     store::add_to_linker::<State, HasSelf<State>>(linker, |state| state)?;
     atomics::add_to_linker::<State, HasSelf<State>>(linker, |state| state)?;
     batch::add_to_linker::<State, HasSelf<State>>(linker, |state| state)
+}
+
+const BATCH: &str = "wasi:keyvalue/batch@0.2.0-draft2";
+const GET_MANY: &str = "get-many";
+
+/// Whether a component imports `get-many` as Spin declares it under the same version: it returns each key with an
+/// optional value, where the standard returns optional pairs.
+pub(crate) fn imports_spin_get_many(component: &Component, engine: &Engine) -> bool {
+    let element = || {
+        let imports = component.component_type();
+        let ComponentItem::ComponentInstance(batch) = imports.get_import(engine, BATCH)?.ty else {
+            return None;
+        };
+        let ComponentItem::ComponentFunc(function) = batch.get_export(engine, GET_MANY)?.ty else {
+            return None;
+        };
+        let Type::Result(result) = function.results().next()? else { return None };
+        let Type::List(list) = result.ok()? else { return None };
+        Some(list.ty())
+    };
+    matches!(element(), Some(Type::Tuple(_)))
+}
+
+/// Replaces `get-many` by Spin's form.
+pub(crate) fn link_spin_get_many(linker: &mut Linker<State>) -> Result<()> {
+    linker.allow_shadowing(true);
+    // Opening an instance again empties it.
+    let mut batch = linker.instance(BATCH)?;
+    type Context<'a> = StoreContextMut<'a, State>;
+    batch.func_wrap_async(
+        GET_MANY,
+        |mut store: Context<'_>, (bucket, keys): (Resource<Bucket>, Vec<String>)| {
+            Box::new(async move {
+                let pairs = store.data_mut().pairs_of(&bucket, keys).await;
+                Ok((pairs.map_err(store::Error::from),))
+            })
+        },
+    )?;
+    batch.func_wrap_async("set-many", |mut store: Context<'_>, (bucket, entries)| {
+        Box::new(async move {
+            Ok((batch::Host::set_many(store.data_mut(), bucket, entries).await.map_err(store::Error::from),))
+        })
+    })?;
+    batch.func_wrap_async("delete-many", |mut store: Context<'_>, (bucket, keys)| {
+        Box::new(async move {
+            Ok((batch::Host::delete_many(store.data_mut(), bucket, keys).await.map_err(store::Error::from),))
+        })
+    })
 }
 
 impl store::Host for State {

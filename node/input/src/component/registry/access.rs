@@ -1,13 +1,20 @@
-//! Who asks a registry: credentials of Docker's configuration, exchanged for a token where the registry
+//! Who asks a registry: credentials of Docker or Podman, exchanged for a token where the registry
 //! wants one. They are looked up once a registry asks, and never shown.
 
 use super::super::reference::Reference;
-use super::{innermost, printable, read_whole, reason};
+use super::exchange::{ExchangeError, execute};
+use super::retry::Retries;
+use super::{printable, read_whole, reason};
 use crate::failure::Failure;
 use docker_credential::{CredentialRetrievalError as NoCredential, DockerCredential};
 use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderValue, WWW_AUTHENTICATE};
-use reqwest::{Client, Url};
+use reqwest::{Client, RequestBuilder, Response, Url};
 use serde::Deserialize;
+use std::fs::File;
+use std::io::BufReader;
+use std::os::unix::fs::MetadataExt;
+use std::path::PathBuf;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 /// An answer with a token.
@@ -20,7 +27,9 @@ const CLIENT_ID: &str = "orbweave";
 /// The right to read an image, or to push it.
 pub struct Access {
     registry: String,
+    /// Its name in Docker's configuration.
     key: String,
+    repository: String,
     scope: String,
     /// What became of looking for credentials, for an error.
     found: Found,
@@ -55,6 +64,7 @@ impl Access {
         Self {
             registry: reference.registry.clone(),
             key: reference.credentials_key().to_owned(),
+            repository: reference.repository.clone(),
             scope: format!("repository:{}:{actions}", reference.repository),
             found: Found::NotAsked,
         }
@@ -109,11 +119,11 @@ impl Access {
                 None => request,
             }
         };
-        let answer = request.send().await.map_err(|e| failed(&innermost(&e)))?;
+        let answer = send(http, &request).await.map_err(|e| failed(&e.to_string()))?;
         if !answer.status().is_success() {
             return Err(failed(&reason(answer).await));
         }
-        let body = read_whole(answer, TOKEN_BYTES_MAX).await.map_err(|e| failed(&innermost(&e)))?;
+        let body = read_whole(answer, TOKEN_BYTES_MAX).await.map_err(|e| failed(&e.to_string()))?;
         // Not even an error may show the body.
         let token: Option<Token> = body.and_then(|body| serde_json::from_slice(&body).ok());
         token
@@ -121,10 +131,17 @@ impl Access {
             .ok_or_else(|| failed("its answer holds none"))
     }
 
-    /// What Docker's configuration has for this registry.
+    /// The login that Docker or Podman has for this registry.
     async fn credential(&mut self) -> Option<DockerCredential> {
-        let key = self.key.clone();
-        let looked = tokio::task::spawn_blocking(move || docker_credential::get_credential(&key));
+        let (key, image) = (self.key.clone(), format!("{}/{}", self.registry, self.repository));
+        let looked = tokio::task::spawn_blocking(move || {
+            let named = std::env::var_os("REGISTRY_AUTH_FILE").map(PathBuf::from);
+            podman_credential(named, &image)
+                .map_or_else(|| docker_credential::get_credential(&key), Ok)
+                .or_else(|error| {
+                    podman_files().into_iter().find_map(|file| podman_credential(file, &image)).ok_or(error)
+                })
+        });
         let found = match tokio::time::timeout(HELPER_TIME_MAX, looked).await {
             Ok(Ok(found)) => found,
             _ => Err(NoCredential::HelperCommunicationError),
@@ -140,7 +157,7 @@ impl Access {
     pub fn how_to_log_in(&self, registry: &str) -> String {
         match &self.found {
             Found::Some => format!(
-                "the credentials of Docker's configuration were not enough: `docker login {registry}` as somebody who may"
+                "the credentials of Docker or Podman were not enough: `docker login {registry}` as somebody who may"
             ),
             Found::Failed(why) => format!("{why}: mend that, or `docker login {registry}` again"),
             Found::NotAsked | Found::Nothing => {
@@ -148,6 +165,43 @@ impl Access {
             }
         }
     }
+}
+
+/// Sends a request to a token service, and retries while that is busy.
+async fn send(http: &Client, request: &RequestBuilder) -> Result<Response, ExchangeError> {
+    let mut retries = Retries::default();
+    loop {
+        // Its body is text, so it can be cloned, unless it is invalid.
+        let request = request.try_clone().unwrap_or_else(|| http.get("")).build()?;
+        let response = execute(http, request, &AtomicU64::new(0)).await?;
+        match retries.after_response(response.status(), response.headers()) {
+            Some(pause) => tokio::time::sleep(pause).await,
+            None => return Ok(response),
+        }
+    }
+}
+
+/// Where `podman login` and `skopeo login` write, in their order of precedence.
+fn podman_files() -> [Option<PathBuf>; 2] {
+    let directory = |name| std::env::var_os(name).map(PathBuf::from);
+    let of_user =
+        || Some(format!("/run/containers/{}/auth.json", std::env::home_dir()?.metadata().ok()?.uid()).into());
+    let config = directory("XDG_CONFIG_HOME").or_else(|| Some(std::env::home_dir()?.join(".config")));
+    let file = |directory: PathBuf| directory.join("containers/auth.json");
+    [directory("XDG_RUNTIME_DIR").map(file).or_else(of_user), config.map(file)]
+}
+
+/// Podman's logins are for a registry or for a path in one. The longest that leads to the image counts.
+fn podman_credential(file: Option<PathBuf>, image: &str) -> Option<DockerCredential> {
+    let config: serde_json::Value = serde_json::from_reader(BufReader::new(File::open(file?).ok()?)).ok()?;
+    let registry = image.split('/').next()?;
+    let mut paths = std::iter::successors(Some(image), |path| Some(path.rsplit_once('/')?.0));
+    let login = paths.find_map(|path| config["auths"].get(path));
+    // The library would take a login for any path in the registry, so it sees only this one.
+    let auths: serde_json::Map<_, _> =
+        login.map(|login| (registry.to_owned(), login.clone())).into_iter().collect();
+    let config = serde_json::json!({ "auths": auths, "credHelpers": config["credHelpers"] });
+    docker_credential::get_credential_from_reader(config.to_string().as_bytes(), registry).ok()
 }
 
 /// Helpers say on their output why they have nothing, and what they have: none of it is shown.

@@ -19,9 +19,15 @@ pub const MANIFESTS: &str = "application/vnd.oci.image.manifest.v1+json, applica
 const WASM_CONFIG: &str = "application/vnd.wasm.config.v0+json";
 /// A layer that is a component or a module.
 const WASM_LAYER: &str = "application/wasm";
-/// The same as older tools call it.
-const WASM_LAYERS_BEFORE: &[&str] =
-    &["application/vnd.module.wasm.content.layer.v1+wasm", "application/vnd.wasm.content.layer.v1+wasm"];
+/// The same as older tools and runwasi call it.
+const OTHER_WASM_LAYERS: &[&str] = &[
+    "application/vnd.module.wasm.content.layer.v1+wasm",
+    "application/vnd.wasm.content.layer.v1+wasm",
+    "application/vnd.bytecodealliance.wasm.component.layer.v0+wasm",
+    "application/vnd.w3c.wasm.module.v1+wasm",
+];
+/// Types that say nothing about a file. `oras push` uses the first by default, although it sends no archive.
+const UNTYPED_LAYERS: &[&str] = &["application/vnd.oci.image.layer.v1.tar", "application/octet-stream"];
 /// The name that a layer has as a file.
 const TITLE: &str = "org.opencontainers.image.title";
 /// Who made it.
@@ -38,8 +44,8 @@ const TELLING: &[(&str, &str)] = &[
 ];
 /// What one such section may have to be repeated.
 const TELLING_BYTES_MAX: usize = 4 << 10;
-/// Platforms of an index that an error names.
-const PLATFORMS_NAMED_MAX: usize = 6;
+/// Platforms or layers that a message names.
+const NAMED_MAX: usize = 6;
 
 /// A manifest, of an image or of an index of images.
 #[derive(Debug, Default, Deserialize, Serialize)]
@@ -89,11 +95,50 @@ impl Descriptor {
     }
 
     fn is_wasm(&self) -> bool {
-        self.media_type == WASM_LAYER || WASM_LAYERS_BEFORE.contains(&self.media_type.as_str())
+        let kind = self.media_type.as_str();
+        let is_named =
+            self.annotations.get(TITLE).is_some_and(|title| title.to_lowercase().ends_with(".wasm"));
+        kind == WASM_LAYER
+            || OTHER_WASM_LAYERS.contains(&kind)
+            || (is_named && UNTYPED_LAYERS.contains(&kind))
+    }
+
+    fn architecture(&self) -> Option<&str> {
+        self.platform.as_ref().map(|platform| platform.architecture.as_str())
+    }
+
+    fn is_for_wasm(&self) -> bool {
+        matches!(self.architecture(), Some("wasm" | "wasm32"))
     }
 }
 
 impl Manifest {
+    /// Of an index: its one image for WebAssembly, or else its only image.
+    pub fn only_image(&self) -> Option<&Descriptor> {
+        let has_wasm = self.manifests.iter().any(Descriptor::is_for_wasm);
+        // Attestations have the architecture `unknown`.
+        let mut images = self.manifests.iter().filter(|image| match has_wasm {
+            true => image.is_for_wasm(),
+            false => image.architecture() != Some("unknown"),
+        });
+        images.next().filter(|_| images.next().is_none())
+    }
+
+    /// A note on the layers beside the component, if there are any.
+    pub fn left_out(&self, reference: &Reference, component: &Descriptor) -> Option<String> {
+        let others = self.layers.iter().filter(|layer| *layer != component);
+        let name = |layer: &Descriptor| printable(layer.annotations.get(TITLE).unwrap_or(&layer.media_type));
+        let names: Vec<String> = others.clone().take(NAMED_MAX).map(name).collect();
+        (!names.is_empty()).then(|| {
+            format!(
+                "Only the component of {reference} is used. Other layers ({}) are left out: {}. To give it files, \
+                 use `uses.files` in the manifest",
+                others.count(),
+                names.join(", ")
+            )
+        })
+    }
+
     /// The layer that holds the component; or what the image is instead.
     pub fn component(&self, reference: &Reference) -> Result<&Descriptor, Failure> {
         let push = format!("push the component itself: `orbweave push main.wasm {reference}`");
@@ -125,17 +170,15 @@ impl Manifest {
             let Platform { os, architecture } = image.platform.clone()?;
             Some(printable(&format!("{os}/{architecture}")))
         };
-        let named: Vec<String> =
-            self.manifests.iter().filter_map(platform).take(PLATFORMS_NAMED_MAX).collect();
+        let named: Vec<String> = self.manifests.iter().filter_map(platform).take(NAMED_MAX).collect();
         let failure = Failure::new(format!(
             "{reference} is no component, but an index of {} images ({})",
             self.manifests.len(),
             named.join(", ")
         ));
-        let is_wasm = |image: &&Descriptor| image.platform.as_ref().is_some_and(|p| p.architecture == "wasm");
-        match self.manifests.iter().find(is_wasm) {
+        match self.manifests.iter().find(|image| image.is_for_wasm()) {
             Some(image) => failure
-                .fix(format!("name the one for WebAssembly: {}", reference.at(&printable(&image.digest)))),
+                .fix(format!("name one by its digest, such as {}", reference.at(&printable(&image.digest)))),
             None => failure.fix(push),
         }
     }
@@ -256,13 +299,27 @@ mod tests {
         let chart = r#"{"config": {"mediaType": "application/vnd.cncf.helm.config.v1+json"}}"#;
         assert!(judged(chart).contains("holds no component, but application/vnd.cncf.helm.config.v1+json"));
         assert!(judged("{}").contains("holds no component, but nothing"));
-        for layer in [&[WASM_LAYER], WASM_LAYERS_BEFORE].concat() {
+        for layer in [&[WASM_LAYER], OTHER_WASM_LAYERS].concat() {
             let one = format!(r#"{{"mediaType": "{layer}", "digest": "sha256:c", "size": 7}}"#);
             assert_eq!(judged(&format!(r#"{{"layers": [{one}]}}"#)), "sha256:c");
             assert!(judged(&format!(r#"{{"layers": [{one}, {one}]}}"#)).contains("holds 2 components"));
             let large = one.replace('7', "268435457");
             assert!(judged(&format!(r#"{{"layers": [{large}]}}"#)).contains("more than the 256.0 MiB"));
         }
+    }
+
+    #[test]
+    fn an_index_leads_to_its_one_image_for_webassembly() {
+        let chosen = |architectures: &[&str]| {
+            let image =
+                |name: &&str| serde_json::json!({ "digest": name, "platform": { "architecture": name } });
+            let index =
+                serde_json::json!({ "manifests": architectures.iter().map(image).collect::<Vec<_>>() });
+            serde_json::from_value::<Manifest>(index).unwrap().only_image().map(|image| image.digest.clone())
+        };
+        assert_eq!(chosen(&["amd64", "wasm", "unknown"]).as_deref(), Some("wasm"));
+        assert_eq!(chosen(&["", "unknown"]).as_deref(), Some(""));
+        assert_eq!((chosen(&["wasm", "wasm32"]), chosen(&["amd64", "arm64"])), (None, None));
     }
 
     #[test]

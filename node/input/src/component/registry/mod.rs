@@ -5,9 +5,11 @@
 //! Whatever a registry sends has a bound and is checked against its digest.
 
 mod access;
+mod exchange;
 mod image;
 mod pull;
 mod push;
+mod retry;
 #[cfg(test)]
 mod tests;
 mod transfer;
@@ -18,17 +20,20 @@ pub use push::{Pushed, push};
 
 use super::reference::Reference;
 use crate::failure::Failure;
+use crate::words;
 use access::Access;
+use exchange::{ExchangeError, read_whole};
 use reqwest::header::{AUTHORIZATION, HeaderValue};
 use reqwest::{Client, RequestBuilder, Response, StatusCode, Url};
+use retry::Retries;
 use sha2::{Digest, Sha256};
 use std::fmt::Display;
-use std::time::Duration;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::time::{Duration, SystemTime};
 
 /// Until a connection stands.
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(10);
-/// Without a single byte.
-const SILENCE_MAX: Duration = Duration::from_secs(30);
 /// What a registry says of an error.
 const REASON_BYTES_MAX: usize = 16 << 10;
 /// What is shown of that.
@@ -45,6 +50,10 @@ struct Registry {
     reference: Reference,
     access: Access,
     authorization: Option<HeaderValue>,
+    /// It is on this machine, and has not shown yet whether it uses TLS.
+    may_use_tls: bool,
+    /// The bytes of the current upload that the connection has taken.
+    sent: Arc<AtomicU64>,
 }
 
 impl Registry {
@@ -55,7 +64,6 @@ impl Registry {
         let mut http = Client::builder()
             .user_agent(concat!("orbweave/", env!("CARGO_PKG_VERSION")))
             .connect_timeout(CONNECT_TIME_MAX)
-            .read_timeout(SILENCE_MAX)
             // Neither a redirection nor the place where tokens are given may fall back to plain HTTP.
             .https_only(!is_plain);
         if is_local {
@@ -69,6 +77,8 @@ impl Registry {
             access: Access::to(reference, may_push),
             reference: reference.clone(),
             authorization: None,
+            may_use_tls: is_local && !plain.0.contains(&reference.registry),
+            sent: Arc::default(),
         })
     }
 
@@ -77,27 +87,86 @@ impl Registry {
         self.base.join(path).map_err(|e| self.broken(&e))
     }
 
-    /// Sends a request; where the registry wants to know who asks, once more with that.
-    async fn send(&mut self, request: impl Fn(&Client) -> RequestBuilder) -> Result<Response, Failure> {
-        let answer = self.send_once(&request).await?;
-        if answer.status() != StatusCode::UNAUTHORIZED {
-            return Ok(answer);
+    /// Sends a request that can be repeated, and retries while the registry is busy.
+    async fn send(
+        &mut self,
+        path: &str,
+        request: impl Fn(&Client, Url) -> RequestBuilder,
+    ) -> Result<Response, Failure> {
+        let mut retries = Retries::default();
+        loop {
+            let outcome = self.send_authorized(self.url(path)?, &request).await?;
+            if let Some(response) = self.settle(outcome, &mut retries).await? {
+                return Ok(response);
+            }
         }
-        self.authorization = self.access.grant(&self.http, answer.headers()).await?;
-        if self.authorization.is_none() {
-            return Ok(answer);
-        }
-        self.send_once(&request).await
     }
 
-    async fn send_once(&self, request: &impl Fn(&Client) -> RequestBuilder) -> Result<Response, Failure> {
-        let mut request = request(&self.http).build().map_err(|e| self.broken(&e))?;
-        // What an upload is sent to may be another host: that one gets no token.
+    /// The response if it is final. Otherwise it waits until the next attempt is due.
+    async fn settle(
+        &self,
+        outcome: Result<Response, ExchangeError>,
+        retries: &mut Retries,
+    ) -> Result<Option<Response>, Failure> {
+        let (pause, why) = match outcome {
+            Ok(response) => match retries.after_response(response.status(), response.headers()) {
+                Some(pause) => (pause, response.status().to_string()),
+                None => return Ok(Some(response)),
+            },
+            Err(error) => match retries.after_interruption().filter(|_| error.is_interruption()) {
+                Some(pause) => (pause, error.to_string()),
+                None => return Err(self.unreachable(&error)),
+            },
+        };
+        words::note(&format!("{}: {why}; retrying in {:.1} s", self.reference.registry, pause.as_secs_f64()));
+        tokio::time::sleep(pause).await;
+        Ok(None)
+    }
+
+    /// Sends a request, and again with a login if the registry itself asks for one.
+    async fn send_authorized(
+        &mut self,
+        mut url: Url,
+        request: &impl Fn(&Client, Url) -> RequestBuilder,
+    ) -> Result<Result<Response, ExchangeError>, Failure> {
+        let mut outcome = self.send_once(request(&self.http, url.clone())).await;
+        // A server with TLS rejects plain HTTP, or closes the connection.
+        let is_rejected = |response: &Response| response.status() == StatusCode::BAD_REQUEST;
+        if std::mem::take(&mut self.may_use_tls) && outcome.as_ref().ok().is_none_or(is_rejected) {
+            let secure = |url: &Url| Url::parse(&url.as_str().replacen("http", "https", 1));
+            let (base, secure_url) =
+                secure(&self.base).and_then(|base| Ok((base, secure(&url)?))).map_err(|e| self.broken(&e))?;
+            let second = self.send_once(request(&self.http, secure_url.clone())).await;
+            if second.as_ref().err().is_none_or(|error| error.to_string().contains("certificate")) {
+                (self.base, url, outcome) = (base, secure_url, second);
+            }
+        }
+        let is_challenge = |response: &&Response| {
+            response.status() == StatusCode::UNAUTHORIZED && self.redirected_to(response).is_none()
+        };
+        let Some(challenge) = outcome.as_ref().ok().filter(is_challenge) else { return Ok(outcome) };
+        self.authorization = self.access.grant(&self.http, challenge.headers()).await?;
+        if self.authorization.is_none() {
+            return Ok(outcome);
+        }
+        Ok(self.send_once(request(&self.http, url)).await)
+    }
+
+    /// The origin of a response, if that is not the registry's.
+    fn redirected_to(&self, response: &Response) -> Option<String> {
+        let origin = response.url().origin();
+        (origin != self.base.origin()).then(|| origin.ascii_serialization())
+    }
+
+    async fn send_once(&self, request: RequestBuilder) -> Result<Response, ExchangeError> {
+        let mut request = request.build()?;
+        // An upload may go to another host, which gets no token.
         let is_registry = request.url().origin() == self.base.origin();
         if let Some(authorization) = self.authorization.as_ref().filter(|_| is_registry) {
             request.headers_mut().insert(AUTHORIZATION, authorization.clone());
         }
-        self.http.execute(request).await.map_err(|e| self.unreachable(&e))
+        self.sent.store(0, std::sync::atomic::Ordering::Relaxed);
+        exchange::execute(&self.http, request, &self.sent).await
     }
 
     fn broken(&self, why: &dyn Display) -> Failure {
@@ -108,9 +177,9 @@ impl Registry {
         .fix("check the name of the registry")
     }
 
-    fn unreachable(&self, error: &reqwest::Error) -> Failure {
+    fn unreachable(&self, error: &ExchangeError) -> Failure {
         let registry = &self.reference.registry;
-        let why = innermost(error);
+        let why = error.to_string();
         let is_plain = self.base.scheme() == "http";
         let failure = Failure::new(format!("the registry {registry} cannot be asked: {why}"));
         let is_tls = why.contains("certificate")
@@ -129,15 +198,23 @@ impl Registry {
     /// What the registry refused, with what to do.
     async fn refused(&self, doing: &str, answer: Response) -> Failure {
         let (status, registry) = (answer.status(), &self.reference.registry);
+        let (pause, host) =
+            (retry::requested_pause(answer.headers(), SystemTime::now()), self.redirected_to(&answer));
         let reason = reason(answer).await;
+        if let Some(host) = host {
+            return Failure::new(format!("{registry} redirects to {host}, which refuses {doing}: {reason}"))
+                .fix("check the registry's storage; your login is never sent to another host");
+        }
         let failure = Failure::new(format!("{registry} refuses {doing}: {reason}"));
+        let wait = pause.map_or("wait".to_owned(), |pause| format!("wait {} s", pause.as_secs()));
         match status {
             StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {
                 failure.fix(self.access.how_to_log_in(registry))
             }
             StatusCode::TOO_MANY_REQUESTS => {
-                failure.fix(format!("wait, or log in: {}", self.access.how_to_log_in(registry)))
+                failure.fix(format!("{wait}, or log in: {}", self.access.how_to_log_in(registry)))
             }
+            _ if status.is_server_error() => failure.fix(format!("{wait}, and try again")),
             _ => failure.fix("check the name of the image, and whether the registry is in order"),
         }
     }
@@ -146,18 +223,6 @@ impl Registry {
 /// The digest by which a registry knows these bytes.
 fn digest(bytes: &[u8]) -> String {
     format!("sha256:{}", data_encoding::HEXLOWER.encode(&Sha256::digest(bytes)))
-}
-
-/// A body of no more than `max` bytes; none if it has more.
-async fn read_whole(mut answer: Response, max: usize) -> Result<Option<Vec<u8>>, reqwest::Error> {
-    let mut body = Vec::new();
-    while let Some(piece) = answer.chunk().await? {
-        if body.len() + piece.len() > max {
-            return Ok(None);
-        }
-        body.extend_from_slice(&piece);
-    }
-    Ok(Some(body))
 }
 
 /// Why a registry refuses, in its own words as far as they can be shown.

@@ -93,6 +93,62 @@ async fn a_registry_that_wants_a_token_gets_one_and_others_see_none() {
     assert_eq!(pulled(&address).await.unwrap(), COMPONENT);
 }
 
+fn with(code: u16, name: header::HeaderName, value: &str) -> Answer {
+    let mut answer = status(code);
+    answer.headers_mut().insert(name, value.parse().unwrap());
+    answer
+}
+
+#[tokio::test]
+async fn the_target_of_a_redirect_gets_no_token_and_its_challenge_is_ignored() {
+    let (seen, realm) = (Arc::new(Mutex::new(Vec::new())), Arc::new(Mutex::new(String::new())));
+    let (log, own) = (Arc::clone(&seen), Arc::clone(&realm));
+    let elsewhere = serve(move |_, path, shown| {
+        log.lock().unwrap().push(format!("{path} {shown}"));
+        match path {
+            "/first" => with(307, header::LOCATION, "/second"),
+            _ => with(401, header::WWW_AUTHENTICATE, &own.lock().unwrap()),
+        }
+    })
+    .await;
+    *realm.lock().unwrap() = format!(r#"Bearer realm="http://{elsewhere}/token""#);
+    let tokens = serve(|_, _, _| ok(r#"{"token": "t0ken"}"#)).await;
+    let host = serve(move |_, path, shown| match path {
+        _ if shown.is_empty() => {
+            with(401, header::WWW_AUTHENTICATE, &format!(r#"Bearer realm="http://{tokens}""#))
+        }
+        "/v2/team/app/manifests/1" => ok(manifest(&digest(COMPONENT), COMPONENT.len())),
+        _ => with(307, header::LOCATION, &format!("http://{elsewhere}/first")),
+    })
+    .await;
+    let error = pulled(&host).await.unwrap_err().to_string();
+    assert!(error.contains("redirects to"), "{error}");
+    assert_eq!(*seen.lock().unwrap(), ["/first ", "/second "]);
+}
+
+#[tokio::test]
+async fn a_busy_registry_is_retried_and_an_index_of_one_image_is_followed() {
+    let layer = serde_json::json!({
+        "mediaType": "application/vnd.oci.image.layer.v1.tar", "digest": digest(COMPONENT), "size": COMPONENT.len(),
+        "annotations": { "org.opencontainers.image.title": "app.wasm" },
+    });
+    let image = serde_json::json!({ "layers": [{ "mediaType": "text/plain" }, layer] }).to_string();
+    let index = format!(r#"{{"manifests": [{{"digest": "{}"}}]}}"#, digest(image.as_bytes()));
+    let statuses = Arc::new(Mutex::new(vec![200, 502, 200, 503, 200, 429]));
+    let left = Arc::clone(&statuses);
+    let host = serve(move |_, path, _| match (left.lock().unwrap().pop().unwrap(), path) {
+        (200, "/v2/team/app/manifests/1") => ok(index.clone()),
+        (200, _) if path.contains("/manifests/") => ok(image.clone()),
+        (200, _) => ok(COMPONENT),
+        (code, _) => with(code, header::RETRY_AFTER, "0"),
+    })
+    .await;
+    assert_eq!(pulled(&host).await.unwrap(), COMPONENT);
+    assert_eq!(*statuses.lock().unwrap(), [0_u16; 0]);
+    let limited = serve(|_, _, _| with(429, header::RETRY_AFTER, "3600")).await;
+    assert!(pulled(&limited).await.unwrap_err().to_string().contains("wait 3600 s"));
+}
+
 #[tokio::test]
 async fn what_a_registry_sends_has_a_bound_and_must_be_what_it_names() {
     let good = digest(COMPONENT);

@@ -1,25 +1,20 @@
-//! The HTTP transport of the S3 client, and its credentials.
+//! The HTTP transport of the S3 client.
 
-use crate::connect::Exit;
 use crate::http::Client;
 use crate::limit;
-use crate::stores::secret;
 use async_trait::async_trait;
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::BodyExt;
-use object_store::aws::AwsCredential;
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpResponseBody,
     HttpService,
 };
-use object_store::{ClientOptions, CredentialProvider, Error, Result};
-use orbweave_model::Server;
+use object_store::{ClientOptions, Result};
 use orbweave_wasm::{HttpBody, HttpError as Code, HttpFailure, Timeouts};
 use std::fmt;
-use std::path::PathBuf;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Mutex, PoisonError};
 use std::task::{Context, Poll};
 
 /// Requests to one server.
@@ -82,30 +77,5 @@ impl Body for SyncBody {
 
     fn size_hint(&self) -> SizeHint {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).size_hint()
-    }
-}
-
-/// The credentials of a workload. The file is read for each request, so that a new key needs no restart.
-pub(super) struct Login {
-    pub secret: (PathBuf, String),
-    pub server: Server,
-    pub exit: Arc<Exit>,
-}
-
-impl fmt::Debug for Login {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Login({})", self.secret.1)
-    }
-}
-
-#[async_trait]
-impl CredentialProvider for Login {
-    type Credential = AwsCredential;
-
-    async fn get_credential(&self) -> Result<Arc<AwsCredential>> {
-        let login = secret::login(&self.secret, &self.server, &self.exit).await;
-        let login = login.map_err(|why| Error::Generic { store: "S3", source: why.into() })?;
-        let key_id = login.user.unwrap_or_default();
-        Ok(Arc::new(AwsCredential { key_id, secret_key: login.password, token: None }))
     }
 }

@@ -1,222 +1,251 @@
-//! What a bucket is to NATS: a stream `KV_NAME`, with the last message of each subject `$KV.NAME.KEY` as its value.
+//! A bucket as JetStream stores it: the stream `KV_NAME`, in which the last message of the subject `$KV.NAME.KEY`
+//! is a key's value.
+//!
+//! The key-value API of `async-nats` is not used: it reads from any replica, its lists miss keys that are being
+//! written, and its errors do not tell whether a write may have been applied.
 
-use super::client::Client;
-use super::protocol::Message;
+use super::connection::{Connection, Dialer};
 use crate::limit;
-use crate::stores::{Cursors, TooMuch};
+use crate::stores::link::{Access, Fault, Link};
+use crate::stores::{TooMuch, check_keys};
+use async_nats::{HeaderMap, StatusCode};
+use bytes::Bytes;
 use data_encoding::BASE64;
-use futures::{StreamExt, stream};
-use orbweave_wasm::KeyPage;
+use futures::{Stream, StreamExt, TryStreamExt, stream};
 use serde_json::{Value, json};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
 
-/// Errors of JetStream, by their numbers.
+/// JetStream's error codes.
 const NO_MESSAGE: u64 = 10_037;
 const NO_STREAM: u64 = 10_059;
+const STORAGE_FAILED: u64 = 10_077;
+const OUT_OF_RESOURCES: [u64; 3] = [10_002, 10_023, 10_047];
 const WRONG_LAST_SEQUENCE: u64 = 10_071;
+/// The same from 2.11 on, while another write to the key is being replicated.
+const CONCURRENT_WRITE: u64 = 10_164;
 
+/// Earlier servers can accept two conditional writes with the same revision if the bucket has replicas.
+const SAFE_REPLICAS_SINCE: [u64; 3] = [2, 9, 21];
 const OPERATION: &str = "KV-Operation";
-const MARKER: &str = "Nats-Marker-Reason";
-/// A list that nobody reads is forgotten by the server after this.
-const LIST_IDLE_NS: u64 = 300_000_000_000;
-/// Keys of one operation that are asked for without waiting for an answer.
-const READS_AT_ONCE: usize = 16;
+/// Reads of one operation that are in flight.
+const CONCURRENT_MAX: usize = 32;
 
+/// One operation on a bucket.
 pub(super) struct Bucket {
-    pub client: Arc<Client>,
-    pub name: String,
-    pub lists: Lists,
+    pub link: Arc<Link<Dialer>>,
+    pub deadline: Instant,
 }
 
-/// Lists of keys that guests still read: a consumer of the stream for each, and how much is left.
-pub(super) type Lists = Arc<Mutex<Cursors<List>>>;
-
-pub(super) struct List {
-    consumer: String,
-    left: u64,
-}
-
-/// A key's value, and the revision of its last change; 0 if there was none.
-struct Entry {
-    value: Option<Vec<u8>>,
+/// A key's value, and the revision of its last change: 0 if there was none.
+pub(super) struct Entry {
+    pub value: Option<Vec<u8>>,
     revision: u64,
 }
 
 impl Bucket {
     pub async fn get(&self, keys: &[String]) -> Result<Vec<Option<Vec<u8>>>, String> {
-        let (mut values, mut bytes) = (Vec::new(), 0);
-        let mut entries = stream::iter(0..keys.len()).map(|at| self.entry(&keys[at])).buffered(READS_AT_ONCE);
-        while let Some(entry) = entries.next().await {
-            let value = entry?.value;
+        keys.iter().try_for_each(|key| self.check(key))?;
+        let (mut entries, mut values, mut bytes) = (std::pin::pin!(self.entries(keys)), Vec::new(), 0);
+        while let Some(Entry { value, .. }) = entries.try_next().await? {
             bytes += value.as_ref().map_or(0, Vec::len);
             if bytes > limit::ANSWER_BYTES_MAX {
-                return Err(TooMuch::Answer.into());
+                return Err(self.link.error(&TooMuch::Answer.to_string()));
             }
             values.push(value);
         }
         Ok(values)
     }
 
-    /// One after another: a server that fails in between has made the first changes.
-    pub async fn set(&self, changes: &[(String, Option<Vec<u8>>)]) -> Result<(), String> {
-        changes.iter().try_for_each(|(key, _)| check(key))?;
+    /// One change after another: after an error, the earlier ones have been made.
+    pub async fn set(&self, changes: Vec<(String, Option<Vec<u8>>)>) -> Result<(), String> {
+        changes.iter().try_for_each(|(key, _)| self.check(key))?;
         for (key, value) in changes {
-            self.publish(key, value.as_deref(), None).await?;
+            self.publish(&key, value.map(Bytes::from), None).await?;
         }
         Ok(())
     }
 
     pub async fn add(&self, key: &str, delta: i64) -> Result<i64, String> {
+        self.check(key)?;
         loop {
             let Entry { value, revision } = self.entry(key).await?;
             let number = value.map_or(Some(0), |value| std::str::from_utf8(&value).ok()?.parse::<i64>().ok());
-            let number = number.ok_or_else(|| format!("the value of {key:?} is no number"))?;
-            let sum =
-                number.checked_add(delta).ok_or_else(|| format!("the number {key:?} would be too large"))?;
-            if self.publish(key, Some(sum.to_string().as_bytes()), Some(revision)).await? {
+            let number =
+                number.ok_or_else(|| self.link.error(&format!("the value of {key:?} is no number")))?;
+            let too_large = || self.link.error(&format!("the number {key:?} would be too large"));
+            let sum = number.checked_add(delta).ok_or_else(too_large)?;
+            if self.publish(key, Some(sum.to_string().into()), Some(revision)).await? {
                 return Ok(sum);
             }
         }
     }
 
-    pub async fn swap(&self, key: &str, was: Option<&[u8]>, value: &[u8]) -> Result<bool, String> {
+    pub async fn swap(&self, key: &str, was: Option<&[u8]>, value: Bytes) -> Result<bool, String> {
+        self.check(key)?;
         loop {
             let entry = self.entry(key).await?;
             if entry.value.as_deref() != was {
                 return Ok(false);
             }
-            if self.publish(key, Some(value), Some(entry.revision)).await? {
+            if self.publish(key, Some(value.clone()), Some(entry.revision)).await? {
                 return Ok(true);
             }
         }
     }
 
-    pub async fn keys(&self, from: Option<u64>) -> Result<KeyPage, String> {
-        let List { consumer, left } = match from {
-            Some(from) => self.lists().take(from)?,
-            None => self.begin_list().await?,
-        };
-        if left == 0 {
-            return Ok((Vec::new(), None));
-        }
-        let count = limit::KEYS_LISTED_MAX.min(usize::try_from(left).unwrap_or(usize::MAX));
-        let subject = format!("$JS.API.CONSUMER.MSG.NEXT.KV_{}.{consumer}", self.name);
-        let ask = json!({ "batch": count, "no_wait": true }).to_string();
-        let mut answers = self.client.request_many(&subject, "", ask.as_bytes(), count).await?;
-        let (mut keys, prefix) = (Vec::new(), self.subject(""));
-        let mut left = left;
-        for _ in 0..count {
-            let message = answers.next().await?;
-            if let Some(status) = message.status() {
-                if !["404", "408"].contains(&status) {
-                    return Err(format!("the list of keys broke off ({status}): begin anew"));
-                }
-                // Keys were deleted for good meanwhile.
-                left = 0;
-                break;
-            }
-            left = left.saturating_sub(1);
-            if !is_deleted(&message) {
-                keys.extend(message.subject.strip_prefix(&prefix).map(str::to_owned));
-            }
-        }
-        Ok((keys, (left > 0).then(|| self.lists().keep(List { consumer, left }))))
+    pub fn entries<'a>(&'a self, keys: &'a [String]) -> impl Stream<Item = Result<Entry, String>> + 'a {
+        stream::iter(0..keys.len()).map(|at| self.entry(&keys[at])).buffered(CONCURRENT_MAX)
     }
 
-    /// A list of the last message of each key, without the values.
-    async fn begin_list(&self) -> Result<List, String> {
-        let stream = format!("KV_{}", self.name);
-        let consumer = json!({
-            "stream_name": stream,
-            "config": {
-                "deliver_policy": "last_per_subject", "filter_subject": self.subject(">"), "ack_policy": "none",
-                "headers_only": true, "mem_storage": true, "inactive_threshold": LIST_IDLE_NS,
-            },
-        });
-        let answer = self
-            .ask(&format!("$JS.API.CONSUMER.CREATE.{stream}"), "", consumer.to_string().as_bytes())
-            .await?;
-        let answer = answer.map_err(|(_, why)| why)?;
-        let (consumer, left) = (answer["name"].as_str(), answer["num_pending"].as_u64());
-        consumer.zip(left).map(|(name, left)| List { consumer: name.to_owned(), left }).ok_or_else(strange)
-    }
-
+    /// Reads from the leader.
     async fn entry(&self, key: &str) -> Result<Entry, String> {
-        check(key)?;
-        let ask = json!({ "last_by_subj": self.subject(key) }).to_string();
-        let subject = format!("$JS.API.STREAM.MSG.GET.KV_{}", self.name);
-        let message = match self.ask(&subject, "", ask.as_bytes()).await? {
-            Ok(answer) => answer["message"].clone(),
-            Err((NO_MESSAGE, _)) => return Ok(Entry { value: None, revision: 0 }),
-            Err((_, why)) => return Err(why),
+        let query = &json!({ "last_by_subj": self.subject(key) });
+        let read = |connection: Arc<Connection>| async move {
+            let response = self.call(&connection, "MSG.GET", query, &[NO_MESSAGE]).await?;
+            let Ok(response) = response else { return Ok(Entry { value: None, revision: 0 }) };
+            let message = &response["message"];
+            let bytes = |field: &str| {
+                BASE64.decode(message[field].as_str().unwrap_or_default().as_bytes()).map_err(|_| malformed())
+            };
+            let value = (!is_deletion(&bytes("hdrs")?)).then_some(bytes("data")?);
+            Ok(Entry { value, revision: message["seq"].as_u64().ok_or_else(malformed)? })
         };
-        let bytes = |field: &str| BASE64.decode(message[field].as_str().unwrap_or_default().as_bytes());
-        let (headers, value) =
-            bytes("hdrs").and_then(|headers| Ok((headers, bytes("data")?))).map_err(|_| strange())?;
-        let about = Message { headers: headers.into(), ..Message::default() };
-        let revision = message["seq"].as_u64().ok_or_else(strange)?;
-        Ok(Entry { value: (!is_deleted(&about)).then_some(value), revision })
+        self.link.request((Access::Read, self.deadline), read).await
     }
 
-    /// Changes a key, if its last change has this revision; whether it had.
-    async fn publish(&self, key: &str, value: Option<&[u8]>, revision: Option<u64>) -> Result<bool, String> {
-        let mut headers = Vec::new();
-        headers.extend(value.is_none().then(|| format!("{OPERATION}: DEL")));
-        headers.extend(revision.map(|revision| format!("Nats-Expected-Last-Subject-Sequence: {revision}")));
-        let answer = self.ask(&self.subject(key), &headers.join("\r\n"), value.unwrap_or_default()).await?;
-        match answer {
-            Ok(_) => Ok(true),
-            Err((WRONG_LAST_SEQUENCE, _)) if revision.is_some() => Ok(false),
-            Err((_, why)) => Err(why),
+    /// Describes the stream.
+    pub async fn info(&self, query: &Value) -> Result<Value, String> {
+        let read = |connection: Arc<Connection>| async move {
+            self.call(&connection, "INFO", query, &[]).await?.map_err(|_| malformed())
+        };
+        self.link.request((Access::Read, self.deadline), read).await
+    }
+
+    /// Changes a key. With a revision it returns false unless the key still has that one.
+    async fn publish(&self, key: &str, value: Option<Bytes>, revision: Option<u64>) -> Result<bool, String> {
+        let mut headers = HeaderMap::new();
+        if value.is_none() {
+            headers.insert(OPERATION, "DEL");
         }
+        if let Some(revision) = revision {
+            headers.insert("Nats-Expected-Last-Subject-Sequence", revision.to_string());
+        }
+        let (subject, headers, payload) = (&self.subject(key), &headers, &value.unwrap_or_default());
+        let write = |connection: Arc<Connection>| async move {
+            let mut conflicts: &[u64] = &[];
+            if revision.is_some() {
+                self.check_version(&connection).await?;
+                conflicts = &[WRONG_LAST_SEQUENCE, CONCURRENT_WRITE];
+            }
+            self.read_response(
+                connection.request(subject, headers.clone(), payload.clone()).await?,
+                conflicts,
+            )
+        };
+        let response = self.link.request((Access::Write, self.deadline), write).await?;
+        if response == Err(CONCURRENT_WRITE) {
+            // Reads return the old revision until the other write is committed.
+            sleep(Duration::from_millis(2)).await;
+        }
+        Ok(response.is_ok())
     }
 
-    /// An answer of JetStream, or the number of an error and its words.
-    async fn ask(
+    /// Refuses a conditional write that this server could get wrong.
+    async fn check_version(&self, connection: &Connection) -> Result<(), Fault> {
+        let numbers =
+            connection.version.split(['.', '-', '+']).take(3).map(|number| number.parse().unwrap_or(0));
+        if numbers.ge(SAFE_REPLICAS_SINCE) {
+            return Ok(());
+        }
+        if connection.is_replicated.get().is_none() {
+            let info = self.call(connection, "INFO", &json!({}), &[]).await.map_err(|fault| match fault {
+                Fault::Interrupted(reason) => Fault::Unavailable(reason),
+                fault => fault,
+            })?;
+            let replicas = info.ok().and_then(|info| info["config"]["num_replicas"].as_u64());
+            let _ = connection.is_replicated.set(replicas.ok_or_else(malformed)? > 1);
+        }
+        if connection.is_replicated.get() == Some(&false) {
+            return Ok(());
+        }
+        Err(Fault::Unusable(format!(
+            "nats-server {} can lose increments and compare-and-swaps on a bucket with replicas: upgrade to 2.9.21 \
+             or later, or use a bucket with one replica",
+            connection.version
+        )))
+    }
+
+    /// Calls JetStream's API on the stream.
+    async fn call(
         &self,
-        subject: &str,
-        headers: &str,
-        payload: &[u8],
-    ) -> Result<Result<Value, (u64, String)>, String> {
-        let answer = self.client.request(subject, headers, payload).await?;
-        let answer: Value = serde_json::from_slice(&answer.payload).map_err(|_| strange())?;
-        let error = &answer["error"];
-        if error.is_null() {
-            return Ok(Ok(answer));
+        connection: &Connection,
+        action: &str,
+        query: &Value,
+        expected: &[u64],
+    ) -> Result<Result<Value, u64>, Fault> {
+        let subject = format!("$JS.API.STREAM.{action}.KV_{}", self.link.dialer.bucket);
+        self.read_response(
+            connection.request(&subject, HeaderMap::new(), query.to_string().into()).await?,
+            expected,
+        )
+    }
+
+    /// The content of a response, or one of the `expected` error codes.
+    fn read_response(
+        &self,
+        response: async_nats::Message,
+        expected: &[u64],
+    ) -> Result<Result<Value, u64>, Fault> {
+        let bucket = &self.link.dialer.bucket;
+        if response.status == Some(StatusCode::NO_RESPONDERS) {
+            return Err(Fault::Unavailable(format!(
+                "no server responds for the bucket {bucket}: it does not exist, has no leader, or JetStream is off"
+            )));
         }
-        let why = match error["err_code"].as_u64() {
-            Some(NO_STREAM) => format!("the server has no bucket {}: make it with `nats kv add`", self.name),
-            _ => error["description"].as_str().unwrap_or("the server refused it").to_owned(),
-        };
-        Ok(Err((error["err_code"].as_u64().unwrap_or_default(), why)))
+        let response: Value = serde_json::from_slice(&response.payload).map_err(|_| malformed())?;
+        let error = &response["error"];
+        if error.is_null() {
+            return Ok(Ok(response));
+        }
+        let reason = error["description"].as_str().unwrap_or("the server refused it").to_owned();
+        Err(match error["err_code"].as_u64().unwrap_or_default() {
+            code if expected.contains(&code) => return Ok(Err(code)),
+            // A server that has just started may not know its streams yet.
+            NO_STREAM => {
+                Fault::Unavailable(format!("the server has no bucket {bucket}: create it with `nats kv add`"))
+            }
+            code if code == STORAGE_FAILED || OUT_OF_RESOURCES.contains(&code) => Fault::Unusable(reason),
+            _ if error["code"].as_u64().is_some_and(|status| status >= 500) => Fault::Unavailable(reason),
+            _ => Fault::Rejected(reason),
+        })
     }
 
-    fn lists(&self) -> MutexGuard<'_, Cursors<List>> {
-        self.lists.lock().unwrap_or_else(PoisonError::into_inner)
+    pub fn subject(&self, key: &str) -> String {
+        format!("$KV.{}.{key}", self.link.dialer.bucket)
     }
 
-    fn subject(&self, key: &str) -> String {
-        format!("$KV.{}.{key}", self.name)
+    /// Refuses keys that other NATS clients refuse: a key is part of a subject.
+    fn check(&self, key: &str) -> Result<(), String> {
+        check_keys([key].into_iter()).map_err(|too_long| self.link.error(&too_long.to_string()))?;
+        let is_allowed = |b: u8| b.is_ascii_alphanumeric() || b"-/_=.".contains(&b);
+        if key.bytes().all(is_allowed) && key.split('.').all(|part| !part.is_empty()) {
+            return Ok(());
+        }
+        let rule = "it may have letters, digits, `-`, `/`, `_`, `=`, and `.` in between";
+        Err(self.link.error(&format!("{key:?} is no key for NATS: {rule}")))
     }
 }
 
-fn is_deleted(message: &Message) -> bool {
-    // Newer servers mark in their own way what expired or was removed.
-    matches!(message.header(OPERATION), Some("DEL" | "PURGE")) || message.header(MARKER).is_some()
+/// Whether a stored message's headers mark a key as deleted. Newer servers have their own marker for expiry.
+fn is_deletion(headers: &[u8]) -> bool {
+    String::from_utf8_lossy(headers).lines().filter_map(|line| line.split_once(':')).any(|(name, value)| {
+        name.eq_ignore_ascii_case("Nats-Marker-Reason")
+            || (name.eq_ignore_ascii_case(OPERATION) && ["DEL", "PURGE"].contains(&value.trim()))
+    })
 }
 
-fn strange() -> String {
-    "the server's answer is none of JetStream's".to_owned()
-}
-
-/// Refuses keys that clients of NATS refuse: a key is part of a subject.
-fn check(key: &str) -> Result<(), String> {
-    if key.len() > limit::KEY_BYTES_MAX {
-        return Err(TooMuch::Key(key.len()).into());
-    }
-    let fine = |b: u8| b.is_ascii_alphanumeric() || b"-/_=.".contains(&b);
-    if key.bytes().all(fine) && key.split('.').all(|part| !part.is_empty()) {
-        return Ok(());
-    }
-    Err(format!("{key:?} is no key for NATS: it has letters, digits, `-`, `/`, `_`, `=`, and `.` in between"))
+fn malformed() -> Fault {
+    Fault::Interrupted("the server's response is not one of JetStream".to_owned())
 }

@@ -1,10 +1,12 @@
-//! Logins of stores: secrets of the mesh, or files in the node's state directory, which nobody else may read. A file
-//! says for which server and for whom it is: the node's owner wrote it, and any manifest may name it.
+//! Logins for stores and buckets: secrets of the mesh, or private files in the node's state directory. A file names
+//! its servers and its workloads, because the node's owner wrote it and any manifest may refer to it.
 
 use crate::connect::Exit;
 use crate::limit;
+use orbweave_model::provider_url::servers_of;
 use orbweave_model::uses::is_plain_name;
 use orbweave_model::{Scheme, Server};
+use percent_encoding::percent_decode_str;
 use rustix::fs::OFlags;
 use std::fs::OpenOptions;
 use std::io::Read;
@@ -12,60 +14,81 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use tokio::task::spawn_blocking;
 
-/// Who logs in, and by which password.
-#[derive(PartialEq, Eq)]
+/// The directory of the node's login files, and the name of a file or of a secret.
+pub(crate) type Secret = (PathBuf, String);
+
+#[derive(Clone, Default, PartialEq, Eq)]
 pub(crate) struct Login {
     pub user: Option<String>,
     pub password: String,
+    /// Credentials in a provider's own format, such as a `.creds` file.
+    pub text: String,
+    /// The user and the password come from a URL, so they may be percent-encoded.
+    is_from_url: bool,
 }
 
-/// What to write, for errors.
-fn shape(server: &Server) -> String {
-    let login = match server.scheme {
-        Scheme::Http | Scheme::Https => "https://KEY:SECRET@HOST",
-        Scheme::Redis | Scheme::Rediss => "redis://USER:PASSWORD@HOST:PORT",
-        Scheme::Nats | Scheme::NatsTls => "nats://USER:PASSWORD@HOST:PORT",
+impl Login {
+    /// The users and passwords to try. A URL's are decoded first, and then taken literally.
+    pub fn passwords(&self) -> Vec<(Option<String>, String)> {
+        let decode = |text: &str| percent_decode_str(text).decode_utf8().map_or(text.to_owned(), Into::into);
+        let literal = (self.user.clone(), self.password.clone());
+        let decoded = (self.user.as_deref().map(decode), decode(&self.password));
+        if self.is_from_url && decoded != literal { vec![decoded, literal] } else { vec![literal] }
+    }
+
+    fn of_password(login: &str) -> Self {
+        let (user, password) = login.split_once(':').unwrap_or(("", login));
+        Self {
+            user: (!user.is_empty()).then(|| user.to_owned()),
+            password: password.to_owned(),
+            ..Self::default()
+        }
+    }
+}
+
+/// The format of a file, for errors.
+fn shape(servers: &[Server]) -> String {
+    let login = match servers.first().map(|server| server.scheme) {
+        Some(Scheme::Redis | Scheme::Rediss) => "redis://USER:PASSWORD@HOST:PORT",
+        Some(Scheme::Nats | Scheme::NatsTls) => "nats://USER:PASSWORD@HOST:PORT",
+        _ => "https://KEY:SECRET@HOST",
     };
     format!(
         "write `{login}` into its first line, and `for:` with the names of workloads into its second, with mode 0600"
     )
 }
 
-/// The login of a workload for a server, from the file of this name in this folder, or else the secret. The error is for
-/// the guest; what is wrong with a file only the node's log says.
-pub(crate) async fn login(
-    (folder, name): &(PathBuf, String),
-    server: &Server,
-    exit: &Exit,
-) -> Result<Login, String> {
+/// A workload's login for these servers, from the file of that name or else from the secret. The error is for the
+/// guest. Problems with a file appear only in the node's log.
+pub(crate) async fn read((folder, name): &Secret, servers: &[Server], exit: &Exit) -> Result<Login, String> {
     if let Some(secrets) = exit.secrets()
         && tokio::fs::symlink_metadata(folder.join(name)).await.is_err()
     {
         let value = secrets.wait(name).await?;
-        return of_value(&value, server).ok_or_else(|| format!("the secret {name} is for another server"));
+        return of_value(&value, servers).ok_or_else(|| format!("the secret {name} is for another server"));
     }
     let refused = format!("the secret {name} cannot be used on this node");
-    let (folder, name, server) = (folder.clone(), name.clone(), server.clone());
+    let (folder, name, servers) = (folder.clone(), name.clone(), servers.to_vec());
     let workload = exit.workload.clone();
-    let read = spawn_blocking(move || read(&folder, &name, &server, &workload));
+    let read = spawn_blocking(move || read_file(&folder, &name, &servers, &workload));
     read.await.map_err(|e| e.to_string())?.map_err(|why| {
         exit.tell(&why);
         refused
     })
 }
 
-/// Reads the login of a workload for a server. An error is for the node's own log; it has nothing that is in the file.
-fn read(folder: &Path, name: &str, asked: &Server, workload: &str) -> Result<Login, String> {
-    // Whoever signs a record may have written anything.
+/// An error is for the node's log, and contains nothing from the file.
+fn read_file(folder: &Path, name: &str, servers: &[Server], workload: &str) -> Result<Login, String> {
+    // The name comes from a record, whose author may have written anything.
     if !is_plain_name(name) {
         return Err(format!("{name:?} is no name of a secret"));
     }
     let path = folder.join(name);
     let wrong = |why: &str| format!("the secret {} cannot be used: {why}", path.display());
-    // A pipe would be waited for, and a link leads elsewhere.
+    // A pipe would block, and a link leads elsewhere.
     let flags = i32::try_from((OFlags::NOFOLLOW | OFlags::NONBLOCK).bits()).unwrap_or_default();
     let opened = OpenOptions::new().read(true).custom_flags(flags).open(&path);
-    let file = opened.map_err(|e| wrong(&format!("{e}; {}", shape(asked))))?;
+    let file = opened.map_err(|e| wrong(&format!("{e}; {}", shape(servers))))?;
     let about = file.metadata().map_err(|e| wrong(&e.to_string()))?;
     if !about.is_file() {
         return Err(wrong("it is no file"));
@@ -73,13 +96,16 @@ fn read(folder: &Path, name: &str, asked: &Server, workload: &str) -> Result<Log
     if about.mode() & 0o077 != 0 {
         return Err(wrong("others may read it: chmod 600"));
     }
+    if about.len() > limit::SECRET_BYTES_MAX {
+        return Err(wrong(&format!("it has more than {} bytes", limit::SECRET_BYTES_MAX)));
+    }
     let mut text = String::new();
     file.take(limit::SECRET_BYTES_MAX)
         .read_to_string(&mut text)
         .map_err(|_| wrong("it is no text in UTF-8"))?;
-    // Editors on Windows begin a file with a mark.
+    // Editors on Windows add a byte order mark.
     let mut lines = text.trim_start_matches('\u{feff}').lines();
-    let (login, server) = lines.next().and_then(login_of).ok_or_else(|| wrong(&shape(asked)))?;
+    let (login, allowed) = lines.next().and_then(of_url).ok_or_else(|| wrong(&shape(servers)))?;
     let names = lines.next().and_then(|line| line.strip_prefix("for:"));
     let names = names.ok_or_else(|| {
         wrong("it is for nobody: write `for: NAME`, or `for: *` for all workloads, into its second line")
@@ -87,29 +113,27 @@ fn read(folder: &Path, name: &str, asked: &Server, workload: &str) -> Result<Log
     if !names.split_whitespace().any(|name| name == "*" || name == workload) {
         return Err(wrong("its second line does not name this workload"));
     }
-    if server != *asked {
+    if !servers.iter().all(|server| allowed.contains(server)) {
         return Err(wrong("it is for another server than the manifest names"));
     }
-    Ok(login)
+    Ok(Login { text: lines.collect::<Vec<_>>().join("\n"), ..login })
 }
 
-/// `PASSWORD`, `USER:PASSWORD`, or an address with both, which serves that server alone.
-fn of_value(value: &str, asked: &Server) -> Option<Login> {
-    if let Some((login, server)) = value.lines().next().and_then(login_of) {
-        return (server == *asked).then_some(login);
-    }
-    let (user, password) = value.split_once(':').unwrap_or(("", value));
-    Some(Login { user: (!user.is_empty()).then(|| user.to_owned()), password: password.to_owned() })
+/// `PASSWORD`, `USER:PASSWORD`, a provider's own format, or a URL, which restricts it to the URL's servers.
+fn of_value(value: &str, servers: &[Server]) -> Option<Login> {
+    let (first, rest) = value.split_once('\n').unwrap_or((value, ""));
+    let Some((login, allowed)) = of_url(first) else {
+        return Some(Login { text: value.to_owned(), ..Login::of_password(value) });
+    };
+    servers.iter().all(|server| allowed.contains(server)).then(|| Login { text: rest.to_owned(), ..login })
 }
 
-/// `SCHEME://USER:PASSWORD@HOST:PORT`. The password is what is written, whatever characters it has.
-fn login_of(line: &str) -> Option<(Login, Server)> {
+/// `SCHEME://USER:PASSWORD@HOST:PORT,HOST:PORT`. The password may contain any character.
+fn of_url(line: &str) -> Option<(Login, Vec<Server>)> {
     let (scheme, rest) = line.trim_end().split_once("://")?;
-    let (login, server) = rest.rsplit_once('@')?;
-    let (user, password) = login.split_once(':')?;
-    let (server, _) = Server::of_url(&format!("{scheme}://{server}")).ok()?;
-    let user = (!user.is_empty()).then(|| user.to_owned());
-    Some((Login { user, password: password.to_owned() }, server))
+    let (login, hosts) = rest.rsplit_once('@').unwrap_or(("", rest));
+    let servers = servers_of(&format!("{scheme}://{}", hosts.split('/').next()?))?;
+    Some((Login { is_from_url: true, ..Login::of_password(login) }, servers))
 }
 
 #[cfg(test)]
@@ -126,7 +150,7 @@ mod tests {
     }
 
     fn asked(folder: &Path, name: &str, url: &str, who: &str) -> Result<(Option<String>, String), String> {
-        read(folder, name, &Server::of_url(url).unwrap().0, who).map(|login| (login.user, login.password))
+        read_file(folder, name, &servers_of(url).unwrap(), who).map(|login| (login.user, login.password))
     }
 
     #[test]
@@ -142,6 +166,7 @@ mod tests {
             (URL, "sho", "does not name this workload"),
             (URL, "job/shop", "does not name this workload"),
             ("redis://their.host", "shop", "another server"),
+            ("redis://cache.internal,their.host", "shop", "another server"),
             ("redis://cache.internal:6380", "shop", "another server"),
             ("rediss://cache.internal:6379", "shop", "another server"),
         ] {
@@ -167,9 +192,7 @@ mod tests {
 
     #[test]
     fn a_secret_is_a_password_with_or_without_user_and_server() {
-        let of = |value| {
-            of_value(value, &Server::of_url(URL).unwrap().0).map(|login| (login.user, login.password))
-        };
+        let of = |value| of_value(value, &servers_of(URL).unwrap()).map(|login| (login.user, login.password));
         assert_eq!(of("battery"), Some((None, "battery".into())));
         assert_eq!(of(":bat:tery"), Some((None, "bat:tery".into())));
         assert_eq!(of("me:battery:st@ple"), Some((Some("me".into()), "battery:st@ple".into())));

@@ -1,7 +1,7 @@
 //! Replies of a server, which may be of any length. A stream fails before one of them fills the memory.
 
-use super::TooMuch;
 use crate::limit;
+use crate::stores::TooMuch;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;

@@ -1,0 +1,256 @@
+//! The addresses of external providers in full. They extend [`StoreUrl`], [`NatsUrl`] and [`BucketUrl`], which
+//! hold one server and no options. No error repeats the text, which may contain a password.
+
+use crate::{BucketUrl, NatsUrl, Server, StoreUrl};
+use std::net::IpAddr;
+use std::str::FromStr;
+
+/// Servers in one address.
+const SERVERS_MAX: usize = 16;
+const SENTINEL: &str = "+sentinel";
+const SENTINEL_PORT: u16 = 26_379;
+/// The longest prefix of a bucket. S3 allows 1,024 bytes for a whole key.
+const PREFIX_BYTES_MAX: usize = 512;
+
+/// `SCHEME://HOST,HOST/PATH` in parts.
+struct HostList<'a> {
+    /// `SCHEME://HOST` for each host, without `+sentinel`.
+    origins: Vec<String>,
+    is_sentinel: bool,
+    path: &'a str,
+}
+
+impl<'a> HostList<'a> {
+    fn parse(text: &'a str) -> Result<Self, &'static str> {
+        let (scheme, rest) = text.split_once("://").unwrap_or(("", text));
+        let (scheme, is_sentinel) =
+            scheme.strip_suffix(SENTINEL).map_or((scheme, false), |bare| (bare, true));
+        // A login may contain commas and slashes. It stays whole, so that the error is about the login.
+        if rest.contains(['@', '?', '#']) {
+            return Ok(Self { origins: vec![format!("{scheme}://@")], is_sentinel: false, path: "" });
+        }
+        let (hosts, path) = rest.split_once('/').unwrap_or((rest, ""));
+        let origin = |host: &str| {
+            let host = host.trim();
+            let has_port = host.rsplit(']').next().is_some_and(|end| end.contains(':'));
+            match is_sentinel && !has_port {
+                true => format!("{scheme}://{host}:{SENTINEL_PORT}"),
+                false => format!("{scheme}://{host}"),
+            }
+        };
+        if hosts.split(',').count() > SERVERS_MAX {
+            return Err("an address with more than 16 servers: list only some of a cluster");
+        }
+        if path.starts_with('/') {
+            return Err("an address that repeats its scheme: write it once, as in nats://one,two/BUCKET");
+        }
+        Ok(Self { origins: hosts.split(',').map(origin).collect(), is_sentinel, path })
+    }
+}
+
+/// The servers of an address of any provider, without its path.
+pub fn servers_of(text: &str) -> Option<Vec<Server>> {
+    HostList::parse(text).ok()?.origins.iter().map(|origin| origin.parse().ok()).collect()
+}
+
+/// `redis://HOST,HOST/DATABASE`, or `redis+sentinel://HOST,HOST/PRIMARY/DATABASE`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RedisAddress {
+    /// At least one.
+    pub servers: Vec<Server>,
+    /// If the servers are sentinels: their name for the primary.
+    pub primary: Option<String>,
+    /// The number of the database.
+    pub database: u32,
+}
+
+impl FromStr for RedisAddress {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let HostList { origins, is_sentinel, path } = HostList::parse(text)?;
+        let (primary, database) = match path.split_once('/').unwrap_or((path, "")) {
+            _ if !is_sentinel => (None, path),
+            ("", _) => {
+                return Err("an address without the primary's name: write redis+sentinel://HOST,HOST/NAME");
+            }
+            (primary, database) => (Some(primary.to_owned()), database),
+        };
+        let urls = origins.iter().map(|origin| format!("{origin}/{database}").parse());
+        let urls: Vec<StoreUrl> = urls.collect::<Result<_, _>>()?;
+        let database = urls.first().map_or(0, |url| url.database);
+        Ok(Self { servers: urls.into_iter().map(|url| url.server).collect(), primary, database })
+    }
+}
+
+/// `nats://HOST,HOST/BUCKET`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NatsAddress {
+    /// At least one.
+    pub servers: Vec<Server>,
+    /// The key-value bucket.
+    pub bucket: String,
+}
+
+impl FromStr for NatsAddress {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let HostList { origins, is_sentinel, path } = HostList::parse(text)?;
+        if is_sentinel {
+            return Err("no address of NATS: only Redis has sentinels");
+        }
+        let urls = origins.iter().map(|origin| format!("{origin}/{path}").parse::<NatsUrl>());
+        let servers = urls.map(|url| Ok(url?.server)).collect::<Result<_, Self::Err>>()?;
+        Ok(Self { servers, bucket: path.to_owned() })
+    }
+}
+
+/// `https://HOST/BUCKET/PREFIX`, or virtual-hosted: `https://BUCKET.HOST//PREFIX`. Amazon's hosts are recognised,
+/// and need only one slash.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct S3Address {
+    /// The server, which is named with the bucket if it is virtual-hosted.
+    pub server: Server,
+    /// The URL below which the keys are, without a slash at its end.
+    pub bucket_url: String,
+    /// Empty, or ends with a slash.
+    pub prefix: String,
+    /// The region, if the host names one.
+    pub region: Option<String>,
+}
+
+impl FromStr for S3Address {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        const SHAPE: &str =
+            "no address of a bucket: write https://s3.example.com/BUCKET, or https://BUCKET.s3.example.com";
+        let Ok((server, path)) = Server::of_url(text) else {
+            return Err(text.parse::<BucketUrl>().err().unwrap_or(SHAPE));
+        };
+        let origin = text.strip_suffix(path).unwrap_or(text).trim_end_matches('/');
+        let amazon = amazon_host(&server.host);
+        let (bucket, prefix) = match amazon {
+            Some((true, _)) => ("", path.strip_prefix('/').unwrap_or(path)),
+            _ => path.split_once('/').unwrap_or((path, "")),
+        };
+        let may_name_bucket = server.host.parse::<IpAddr>().is_err()
+            && server.host.split('.').count() > 2
+            && !server.host.starts_with("s3.");
+        if bucket.is_empty() && !may_name_bucket {
+            return Err(SHAPE);
+        }
+        // This checks the scheme too, so a virtual-hosted address needs a stand-in for the bucket.
+        let url: BucketUrl = format!("{origin}/{}", if bucket.is_empty() { "-" } else { bucket }).parse()?;
+        let prefix = prefix.strip_suffix('/').unwrap_or(prefix);
+        let is_segment = |segment: &str| {
+            !["", ".", ".."].contains(&segment) && !segment.contains(|c: char| c.is_control() || c == '%')
+        };
+        if !prefix.is_empty() && (prefix.len() > PREFIX_BYTES_MAX || !prefix.split('/').all(is_segment)) {
+            return Err("no valid prefix: it has at most 512 bytes, no `%`, and no empty part, `.` or `..`");
+        }
+        Ok(Self {
+            bucket_url: format!("{}/{bucket}", url.endpoint()).trim_end_matches('/').to_owned(),
+            prefix: if prefix.is_empty() { String::new() } else { format!("{prefix}/") },
+            region: amazon.and_then(|(_, region)| region.map(str::to_owned)),
+            server,
+        })
+    }
+}
+
+/// For one of Amazon's public hosts: whether it starts with a bucket, and its region.
+fn amazon_host(host: &str) -> Option<(bool, Option<&str>)> {
+    let host = host.strip_suffix(".cn").unwrap_or(host).strip_suffix(".amazonaws.com")?;
+    let labels: Vec<&str> = host.split('.').collect();
+    let service = labels.iter().rposition(|label| ["s3", "s3-fips"].contains(label))?;
+    match labels[service + 1..] {
+        [] => Some((service > 0, None)),
+        [region] | ["dualstack", region] => Some((service > 0, Some(region))),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn authorities(servers: &[Server]) -> String {
+        servers.iter().map(Server::authority).collect::<Vec<_>>().join(" ")
+    }
+
+    #[test]
+    fn an_address_of_redis_lists_servers_or_sentinels() {
+        for (text, servers, primary, database) in [
+            ("redis://a/2", "a:6379", None, 2),
+            ("rediss://a:1, B,[::1]", "a:1 b:6379 [::1]:6379", None, 0),
+            ("redis+sentinel://a,b:7,[::1]/main", "a:26379 b:7 [::1]:26379", Some("main"), 0),
+            ("valkeys+sentinel://a/main/3", "a:26379", Some("main"), 3),
+        ] {
+            let address: RedisAddress = text.parse().unwrap();
+            assert_eq!(authorities(&address.servers), servers);
+            assert_eq!((address.primary.as_deref(), address.database), (primary, database));
+        }
+        for (text, why) in [
+            ("redis+sentinel://a,b", "primary's name"),
+            ("redis://a,/0", "no address"),
+            ("redis://me:bat,te/ry@a,b", "`secret`"),
+            ("redis+sentinel://:battery@a/main", "`secret`"),
+            (&format!("redis://{}a", "a,".repeat(SERVERS_MAX)), "more than 16"),
+        ] {
+            let error = text.parse::<RedisAddress>().unwrap_err();
+            assert!(error.contains(why), "{text}: {error}");
+        }
+    }
+
+    #[test]
+    fn an_address_of_nats_lists_servers() {
+        let address: NatsAddress = "tls://a,b:1/orders".parse().unwrap();
+        assert_eq!((authorities(&address.servers), &*address.bucket), ("a:4222 b:1".to_owned(), "orders"));
+        assert!(
+            "nats://a,nats://b/orders".parse::<NatsAddress>().unwrap_err().contains("repeats its scheme")
+        );
+        assert!("nats://a,b".parse::<NatsAddress>().is_err());
+    }
+
+    #[test]
+    fn an_address_of_a_bucket_has_it_in_the_path_or_in_the_host() {
+        for (text, bucket_url, prefix, region) in [
+            ("http://minio:9000/photos/", "http://minio:9000/photos", "", None),
+            ("https://s3.example.com/photos/a b/c/", "https://s3.example.com/photos", "a b/c/", None),
+            ("https://photos.s3.example.com", "https://photos.s3.example.com", "", None),
+            ("https://photos.s3.example.com//small", "https://photos.s3.example.com", "small/", None),
+            (
+                "https://s3.us-west-2.amazonaws.com/b/c",
+                "https://s3.us-west-2.amazonaws.com/b",
+                "c/",
+                Some("us-west-2"),
+            ),
+            (
+                "https://b.s3.us-west-2.amazonaws.com/c",
+                "https://b.s3.us-west-2.amazonaws.com",
+                "c/",
+                Some("us-west-2"),
+            ),
+            (
+                "https://bucket.vpce-1.s3.eu-west-1.vpce.amazonaws.com/b",
+                "https://bucket.vpce-1.s3.eu-west-1.vpce.amazonaws.com/b",
+                "",
+                None,
+            ),
+        ] {
+            let address: S3Address = text.parse().unwrap();
+            assert_eq!((&*address.bucket_url, &*address.prefix), (bucket_url, prefix), "{text}");
+            assert_eq!(address.region.as_deref(), region, "{text}");
+        }
+        for text in [
+            "https://s3.example.com",
+            "http://10.0.0.1",
+            "https://h/b/../c",
+            "https://h/b//c",
+            "redis://a.b.c",
+        ] {
+            assert!(text.parse::<S3Address>().is_err(), "{text}");
+        }
+    }
+}

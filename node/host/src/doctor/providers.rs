@@ -1,0 +1,118 @@
+//! Findings and events about external providers that fail.
+
+use super::some_of;
+use crate::api::finding::Finding;
+use crate::api::uses::OutageView;
+use orbweave_input::words;
+use orbweave_model::WorkloadName;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+pub const CODE: &str = "provider-failing";
+/// A provider that fails again and again is reported at most so often.
+const REPORTED_EVERY: Duration = Duration::from_secs(60);
+
+type Provider = (WorkloadName, String);
+
+fn provider(outage: &OutageView) -> Provider {
+    (outage.workload.clone(), outage.name.clone())
+}
+
+pub fn summary(OutageView { workload, name, provider, node, since_ms, reason }: &OutageView) -> String {
+    let since = words::moment(*since_ms);
+    format!("{name} of {workload} ({provider}) has been failing on {node} since {since} UTC: {reason}")
+}
+
+pub fn recovery(OutageView { workload, name, provider, node, .. }: &OutageView) -> String {
+    format!("{name} of {workload} ({provider}) no longer fails on {node}")
+}
+
+/// One finding for each provider, however many nodes it fails on.
+pub fn findings(mut outages: Vec<OutageView>) -> Vec<Finding> {
+    outages.sort_by_key(|outage| (provider(outage), outage.since_ms));
+    let finding = |all: &[OutageView]| {
+        let nodes: Vec<String> = all.iter().map(|outage| outage.node.clone()).collect();
+        let first = OutageView { node: some_of(&nodes), ..all.first()?.clone() };
+        let fix = format!(
+            "check the server and its login; or change the provider: orbweave provider set {} {}=ADDRESS",
+            first.workload, first.name
+        );
+        Some(Finding::error(CODE, summary(&first), fix))
+    };
+    outages.chunk_by(|one, other| provider(one) == provider(other)).filter_map(finding).collect()
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub enum Change {
+    Started(OutageView),
+    Ended(OutageView),
+}
+
+/// Derives events from successive lists of outages.
+#[derive(Debug, Default)]
+pub struct Tracker {
+    /// When a start was last reported, and the outage if its end has not been.
+    reported: BTreeMap<Provider, (Duration, Option<OutageView>)>,
+}
+
+impl Tracker {
+    pub fn update(&mut self, outages: Vec<OutageView>, uptime: Duration) -> Vec<Change> {
+        let mut changes = Vec::new();
+        for (known, (_, open)) in &mut self.reported {
+            let is_over = outages.iter().all(|outage| provider(outage) != *known);
+            changes.extend(open.take_if(|_| is_over).map(Change::Ended));
+        }
+        self.reported.retain(|_, (at, open)| open.is_some() || uptime < *at + REPORTED_EVERY);
+        for outage in outages {
+            self.reported.entry(provider(&outage)).or_insert_with(|| {
+                changes.push(Change::Started(outage.clone()));
+                (uptime, Some(outage))
+            });
+        }
+        changes
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn outage(node: &str, since_ms: u64) -> OutageView {
+        OutageView {
+            workload: "shop".parse().unwrap(),
+            name: "keyvalue.carts".to_owned(),
+            provider: "redis://cache".to_owned(),
+            node: node.to_owned(),
+            since_ms,
+            reason: "refused".to_owned(),
+        }
+    }
+
+    #[test]
+    fn a_provider_that_flaps_is_reported_once_a_minute() {
+        let mut tracker = Tracker::default();
+        let mut update = |second: u64| {
+            let outages = if second % 10 < 5 { vec![outage("a", 1)] } else { Vec::new() };
+            tracker.update(outages, Duration::from_secs(second)).pop().map(|change| (second, change))
+        };
+        let (start, end) = (|| Change::Started(outage("a", 1)), || Change::Ended(outage("a", 1)));
+        let changes: Vec<_> = (0..100).filter_map(&mut update).collect();
+        assert_eq!(changes, [(0, start()), (5, end()), (60, start()), (65, end())]);
+    }
+
+    #[test]
+    fn a_provider_has_one_finding_with_its_earliest_failure() {
+        let found = findings(vec![outage("b", 120_000), outage("a", 60_000)]);
+        let expected = format!("has been failing on a and b since {} UTC: refused", words::moment(60_000));
+        assert!(matches!(&found[..], [only] if only.what.ends_with(&expected)), "{found:?}");
+    }
+
+    #[test]
+    fn an_outage_keeps_its_encoding() {
+        let bytes = data_encoding::HEXLOWER.encode(&minicbor::to_vec(outage("a", 7)).unwrap());
+        assert_eq!(
+            bytes,
+            "a6006473686f70016e6b657976616c75652e6361727473026d72656469733a2f2f63616368650361610407056772656675736564"
+        );
+    }
+}

@@ -1,0 +1,136 @@
+//! Lists a bucket's keys. `object_store` fails a whole list at one key that is no path, and reports a folder marker
+//! as an object, so this request is ours.
+
+use super::Bucket;
+use crate::limit;
+use http_body_util::{BodyExt, Limited};
+use object_store::aws::AwsAuthorizer;
+use object_store::client::{HttpErrorKind, HttpRequest, HttpRequestBody, HttpService};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+use serde::Deserialize;
+use std::time::Duration;
+
+/// A page has at most 1,000 keys of 1,024 bytes, each perhaps tripled by its encoding.
+const PAGE_BYTES_MAX: usize = 8 << 20;
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ListError {
+    #[error("the server has no bucket at {0}: create it, or correct the address")]
+    NoBucket(String),
+    /// The login is valid, or none is needed, and it may not list.
+    #[error("the server denies the list (AccessDenied): see its login in `secret`, and its permissions")]
+    Denied,
+    #[error("{0}")]
+    Transient(String),
+    #[error("{0}")]
+    Other(String),
+}
+
+/// The root element of a response.
+#[derive(Deserialize)]
+enum Response {
+    ListBucketResult(Listed),
+    Error(Refusal),
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Listed {
+    #[serde(default)]
+    contents: Vec<Entry>,
+    encoding_type: Option<String>,
+    next_continuation_token: Option<String>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Entry {
+    key: String,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Refusal {
+    code: String,
+}
+
+/// Some keys, and the token for the next ones.
+pub(super) type Page = (Vec<String>, Option<String>);
+
+impl Bucket {
+    /// Up to `count` keys below the prefix.
+    pub(super) async fn page(&self, token: Option<&str>, count: usize) -> Result<Page, ListError> {
+        let mut retries = 0;
+        loop {
+            match self.request_page(token, count).await {
+                Err(ListError::Transient(_)) if retries < limit::BUCKET_RETRIES_MAX => retries += 1,
+                result => return result,
+            }
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    async fn request_page(&self, token: Option<&str>, count: usize) -> Result<Page, ListError> {
+        let shared = &self.0;
+        let mut url = shared.address.bucket_url.clone();
+        if url.matches('/').count() == 2 {
+            url.push('/');
+        }
+        url.push_str(&format!("?list-type=2&encoding-type=url&max-keys={count}"));
+        let prefix = Some(shared.address.prefix.as_str()).filter(|prefix| !prefix.is_empty());
+        for (name, value) in [("prefix", prefix), ("continuation-token", token)] {
+            url.extend(value.map(|value| format!("&{name}={}", utf8_percent_encode(value, ESCAPED))));
+        }
+        let other = |error: &dyn std::error::Error| ListError::Other(super::innermost(error));
+        let mut request = HttpRequest::new(HttpRequestBody::empty());
+        *request.uri_mut() = url.parse().map_err(|error| other(&error))?;
+        if let Some(credentials) = &shared.credentials {
+            let keys = credentials.read().await.map_err(ListError::Other)?;
+            let signed = AwsAuthorizer::new(&keys, "s3", &shared.region).try_authorize(&mut request, None);
+            signed.map_err(|error| other(&error))?;
+        }
+        let response = shared.transport.call(request).await.map_err(|error| match error.kind() {
+            HttpErrorKind::Unknown => other(&error),
+            _ => ListError::Transient(super::innermost(&error)),
+        })?;
+        let status = response.status();
+        let body = Limited::new(response.into_body(), PAGE_BYTES_MAX).collect().await;
+        let body = body.map_err(|error| ListError::Transient(super::innermost(&*error)))?.to_bytes();
+        // Only the code is shown: servers repeat the login's key in their messages.
+        let code = match quick_xml::de::from_reader(&body[..]) {
+            Ok(Response::ListBucketResult(listed)) if status.is_success() => return Ok(listed.into_page()),
+            Ok(Response::Error(Refusal { code })) => {
+                code.chars().filter(char::is_ascii_alphanumeric).take(64).collect()
+            }
+            _ => String::new(),
+        };
+        let answer = format!("{status} {code}");
+        let answer = answer.trim_end();
+        Err(match status.as_u16() {
+            200 | 404 => ListError::NoBucket(shared.address.bucket_url.clone()),
+            403 if code == "AccessDenied" => ListError::Denied,
+            301 | 307 => {
+                ListError::Other(format!("the bucket is at another host or in another region ({answer})"))
+            }
+            400 | 401 | 403 => ListError::Other(format!(
+                "the server refused it ({answer}): see its login in `secret`, and its `region`"
+            )),
+            429 | 500.. => ListError::Transient(format!("the server responds with {answer}")),
+            _ => ListError::Other(format!("the server responds with {answer}")),
+        })
+    }
+}
+
+impl Listed {
+    fn into_page(self) -> Page {
+        let is_encoded = self.encoding_type.as_deref() == Some("url");
+        let decode = |Entry { key }| match is_encoded {
+            true => Some(percent_decode_str(&key.replace('+', " ")).decode_utf8().ok()?.into_owned()),
+            false => Some(key),
+        };
+        let token = self.next_continuation_token.filter(|token| !token.is_empty());
+        (self.contents.into_iter().filter_map(decode).collect(), token)
+    }
+}

@@ -1,0 +1,210 @@
+//! Redis Cluster, through the `redis` crate's cluster client. Its connections are ours, so that every announced
+//! address is checked. Its retries are off, because it repeats writes whose response was lost.
+
+use super::node::{Node, fault};
+use crate::login::Login;
+use crate::stores::link::Fault;
+use crate::stores::servers::Servers;
+use orbweave_model::Server;
+use redis::cluster::ClusterClientBuilder;
+use redis::cluster_async::{ClusterConnection, Connect};
+use redis::cluster_routing::{RoutingInfo, SingleNodeRoutingInfo};
+use redis::{
+    AsyncConnectionConfig, Cmd, ConnectionAddr, ErrorKind, FromRedisValue, IntoConnectionInfo, RedisError,
+    RedisFuture, ServerErrorKind, Value, cmd,
+};
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// The client holds back all requests while it connects to a node, which may be dead.
+const NODE_CONNECT_TIMEOUT: Duration = Duration::from_millis(2_500);
+/// A cursor has a slot of the shard in its top 14 bits, and that shard's own cursor below.
+const SHARD_CURSOR_BITS: u32 = 50;
+
+/// The settings of each open cluster. The client's hook for connections takes no state, so it gets the key of this
+/// map in place of a password.
+static CLUSTERS: Mutex<BTreeMap<String, Arc<Settings>>> = Mutex::new(BTreeMap::new());
+static NEXT_KEY: AtomicU64 = AtomicU64::new(0);
+
+struct Settings {
+    servers: Arc<Servers>,
+    login: Option<Login>,
+    /// Why the last connection to a node failed.
+    last_fault: Mutex<Option<Fault>>,
+}
+
+/// An entry of [`CLUSTERS`].
+struct Registration(String, Arc<Settings>);
+
+impl Drop for Registration {
+    fn drop(&mut self) {
+        lock(&CLUSTERS).remove(&self.0);
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Connect for Node {
+    fn connect_with_config<'a, T>(info: T, _: AsyncConnectionConfig) -> RedisFuture<'a, Self>
+    where
+        T: IntoConnectionInfo + Send + 'a,
+    {
+        Box::pin(async move {
+            let info = info.into_connection_info()?;
+            let settings = lock(&CLUSTERS).get(info.redis_settings().password().unwrap_or_default()).cloned();
+            let (Some(settings), ConnectionAddr::Tcp(host, port)) = (settings, info.addr()) else {
+                return Err((ErrorKind::Client, "the store is closed").into());
+            };
+            let server = settings.servers.announced_at(host, *port);
+            let connect = Node::connect(&settings.servers, &server, settings.login.as_ref(), 0);
+            let late = |_| Err(Fault::Unavailable(format!("{} did not answer in time", server.authority())));
+            timeout(NODE_CONNECT_TIMEOUT, connect).await.unwrap_or_else(late).map_err(|fault| {
+                let error = io::Error::new(io::ErrorKind::ConnectionRefused, fault.reason().to_owned());
+                *lock(&settings.last_fault) = Some(fault);
+                error.into()
+            })
+        })
+    }
+}
+
+/// The servers that hold some slots.
+pub(super) struct Shard {
+    first_slot: u16,
+    primary: Server,
+    replicas: Vec<Server>,
+}
+
+pub(super) fn slots_command() -> Cmd {
+    let mut command = cmd("CLUSTER");
+    command.arg("SLOTS");
+    command
+}
+
+/// The shards in the response of `server` to [`slots_command`], by their first slots.
+pub(super) fn shards(
+    response: Result<Vec<Vec<Value>>, Fault>,
+    servers: &Servers,
+    server: &Server,
+) -> Result<Vec<Shard>, Fault> {
+    let node = |fields: &Value| {
+        let [host, port, ..] = fields.as_sequence()? else { return None };
+        let host = Option::<String>::from_redis_value_ref(host).ok()?.filter(|host| !host.is_empty());
+        Some(
+            servers
+                .announced_at(host.as_deref().unwrap_or(&server.host), u16::from_redis_value_ref(port).ok()?),
+        )
+    };
+    let shard = |range: Vec<Value>| {
+        let [first_slot, _, primary, replicas @ ..] = &range[..] else { return None };
+        let (primary, replicas) = (node(primary)?, replicas.iter().filter_map(node).collect());
+        Some(Shard { first_slot: u16::from_redis_value_ref(first_slot).ok()?, primary, replicas })
+    };
+    let shards: Option<Vec<Shard>> = response?.into_iter().map(shard).collect();
+    let mut shards =
+        shards.ok_or_else(|| Fault::Unusable("the cluster's list of slots is malformed".into()))?;
+    shards.sort_by_key(|shard| shard.first_slot);
+    let mut seen = std::collections::BTreeSet::new();
+    shards.retain(|shard| seen.insert(shard.primary.authority()));
+    Ok(shards)
+}
+
+pub(super) struct Cluster {
+    connection: ClusterConnection<Node>,
+    seed: Server,
+    registration: Registration,
+}
+
+impl Cluster {
+    /// `seed` has announced these shards.
+    pub async fn connect(
+        servers: &Arc<Servers>,
+        seed: &Server,
+        shards: &[Shard],
+        login: Option<&Login>,
+    ) -> Result<Self, Fault> {
+        // With a forbidden shard, some keys would work and others not.
+        for Shard { primary, .. } in shards {
+            if let Err(Fault::Unusable(reason)) = servers.addresses(primary).await {
+                return Err(Fault::Unusable(format!(
+                    "the cluster announces {}: {reason}",
+                    primary.authority()
+                )));
+            }
+        }
+        let primaries = shards.iter().map(|shard| shard.primary.clone());
+        servers.remember(primaries.clone().chain(shards.iter().flat_map(|shard| shard.replicas.clone())));
+        let settings =
+            Settings { servers: Arc::clone(servers), login: login.cloned(), last_fault: Mutex::default() };
+        let registration = Registration(NEXT_KEY.fetch_add(1, Relaxed).to_string(), Arc::new(settings));
+        lock(&CLUSTERS).insert(registration.0.clone(), Arc::clone(&registration.1));
+        let mut initial: Vec<Server> = primaries.filter(|primary| primary != seed).take(2).collect();
+        initial.push(seed.clone());
+        let initial = initial.into_iter().map(|server| ConnectionAddr::Tcp(server.host, server.port));
+        let failed = |error: RedisError| Fault::Unavailable(format!("the cluster cannot be used: {error}"));
+        let client = ClusterClientBuilder::new(initial).password(&registration.0).retries(0).build();
+        let connection = client.map_err(failed)?.get_async_generic_connection().await.map_err(failed)?;
+        Ok(Self { connection, seed: seed.clone(), registration })
+    }
+
+    pub async fn query<T: FromRedisValue>(&self, command: &Cmd) -> Result<T, Fault> {
+        let mut connection = self.connection.clone();
+        let error = match command.query_async(&mut connection).await {
+            Ok(response) => return Ok(response),
+            Err(error) => error,
+        };
+        let target = error.redirect_node().filter(|_| error.kind() == ServerErrorKind::Ask.into());
+        let Some((host, port)) = target.and_then(|(address, _)| address.rsplit_once(':')) else {
+            return Err(self.fault(error));
+        };
+        // The key has moved ahead of its slot. The target may be new to the client, so it gets a connection of
+        // its own.
+        let Settings { servers, login, .. } = &*self.registration.1;
+        let port = port.parse().map_err(|_| fault(error.clone()))?;
+        let target = servers.announced_at(if host.is_empty() { &self.seed.host } else { host }, port);
+        let node = Node::connect(servers, &target, login.as_ref(), 0).await?;
+        node.query::<()>(&cmd("ASKING")).await?;
+        node.query(command).await
+    }
+
+    /// One page of keys, and the next cursor. Shards are listed one after another.
+    pub async fn scan(&self, cursor: u64) -> Result<(u64, Vec<Vec<u8>>), Fault> {
+        let (slot, within) = (cursor >> SHARD_CURSOR_BITS, cursor & ((1 << SHARD_CURSOR_BITS) - 1));
+        let shards = shards(self.query(&slots_command()).await, &self.registration.1.servers, &self.seed)?;
+        let mut rest = shards.iter().skip_while(|shard| u64::from(shard.first_slot) < slot);
+        let Some(shard) = rest.next().filter(|shard| cursor == 0 || u64::from(shard.first_slot) == slot)
+        else {
+            return Err(Fault::Rejected(
+                "the cluster's slots have moved: list the keys from the start".into(),
+            ));
+        };
+        let Server { host, port, .. } = shard.primary.clone();
+        let route = RoutingInfo::SingleNode(SingleNodeRoutingInfo::ByAddress { host, port });
+        let page = self.connection.clone().route_command(super::scan(within), route).await;
+        let page = page.and_then(Value::extract_error).and_then(|page| Ok(redis::from_redis_value(page)?));
+        let (next, keys): (u64, _) = page.map_err(|error| self.fault(error))?;
+        let start_of = |shard: &Shard| u64::from(shard.first_slot) << SHARD_CURSOR_BITS;
+        match next {
+            0 => Ok((rest.next().map_or(0, start_of), keys)),
+            _ if next >> SHARD_CURSOR_BITS == 0 => Ok((start_of(shard) | next, keys)),
+            _ => Err(Fault::Rejected(
+                "the server's cursors are too large to list the keys of a cluster".into(),
+            )),
+        }
+    }
+
+    /// A node that cannot be reached shows as a redirect to it, so the cause is added.
+    fn fault(&self, error: RedisError) -> Fault {
+        let is_unrouted =
+            [ErrorKind::ClusterConnectionNotFound, ServerErrorKind::Moved.into()].contains(&error.kind());
+        match lock(&self.registration.1.last_fault).as_ref().filter(|_| is_unrouted) {
+            Some(cause) => Fault::Unavailable(cause.reason().to_owned()),
+            None => fault(error),
+        }
+    }
+}

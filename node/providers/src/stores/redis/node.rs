@@ -1,0 +1,220 @@
+//! A connection to one Redis server, and the meaning of its errors.
+
+use super::reply::Bounded;
+use crate::connect::Driver;
+use crate::login::Login;
+use crate::share::Place;
+use crate::stores::TooMuch;
+use crate::stores::link::Fault;
+use crate::stores::servers::Servers;
+use orbweave_model::Server;
+use redis::aio::{ConnectionLike, MultiplexedConnection};
+use redis::{
+    AsyncConnectionConfig, Cmd, ErrorKind, FromRedisValue, Pipeline, RedisConnectionInfo, RedisError,
+    RedisFuture, RedisResult, ServerErrorKind, Value, cmd,
+};
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use tokio::io::{AsyncRead, AsyncWrite};
+
+/// The error for a command that was not written to the socket.
+const NOT_SENT: &str = "the connection was closed before the request was sent";
+
+/// The connection is closed with its last clone.
+#[derive(Clone)]
+pub(super) struct Node {
+    connection: MultiplexedConnection,
+    state: Arc<State>,
+}
+
+struct State {
+    /// The server has become a replica. Another connection may lead to the primary.
+    is_demoted: AtomicBool,
+    too_long: Arc<AtomicBool>,
+    driver: Driver,
+}
+
+impl Node {
+    pub async fn connect(
+        servers: &Servers,
+        server: &Server,
+        login: Option<&Login>,
+        database: u32,
+    ) -> Result<Self, Fault> {
+        let mut passwords = login.map(Login::passwords).unwrap_or_default().into_iter();
+        let mut password = passwords.next();
+        loop {
+            let mut info = RedisConnectionInfo::default().set_db(database.into()).set_skip_set_lib_name();
+            if let Some((user, password)) = password {
+                info = user.iter().fold(info.set_password(password), |info, user| info.set_username(user));
+            }
+            let (stream, place) = servers.connect(server).await?;
+            let opened = if server.scheme.is_tls() {
+                let stream = servers.tls.greet(servers.tls_name(server), stream).await;
+                let failed =
+                    |e: io::Error| Fault::Unavailable(format!("TLS with {}: {e}", server.authority()));
+                Self::log_in(&info, stream.map_err(failed)?, place).await
+            } else {
+                Self::log_in(&info, stream, place).await
+            };
+            password = passwords.next();
+            match opened {
+                Ok(node) => return Ok(node),
+                Err(error) if error.kind() != ErrorKind::AuthenticationFailed => {
+                    return Err(Fault::Unavailable(format!("{}: {error}", server.authority())));
+                }
+                Err(_) if password.is_some() => {}
+                Err(_) => {
+                    let server = server.authority();
+                    return Err(Fault::Unusable(format!(
+                        "{server} refused the login: check the store's `secret`"
+                    )));
+                }
+            }
+        }
+    }
+
+    async fn log_in(
+        info: &RedisConnectionInfo,
+        stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
+        place: Place,
+    ) -> RedisResult<Self> {
+        let too_long = Arc::default();
+        let stream = Bounded::new(stream, &too_long);
+        // Each request has a deadline of its own.
+        let config = AsyncConnectionConfig::new().set_response_timeout(None).set_connection_timeout(None);
+        let (connection, driver) = MultiplexedConnection::new_with_config(info, stream, config).await?;
+        let driver = tokio::spawn(async move {
+            let _place = place;
+            driver.await;
+        });
+        let state =
+            State { is_demoted: AtomicBool::new(false), too_long, driver: Driver(driver.abort_handle()) };
+        Ok(Self { connection, state: Arc::new(state) })
+    }
+
+    pub fn is_open(&self) -> bool {
+        !self.state.driver.0.is_finished() && !self.state.is_demoted.load(Relaxed)
+    }
+
+    pub async fn query<T: FromRedisValue>(&self, command: &Cmd) -> Result<T, Fault> {
+        self.ensure_connected().map_err(fault)?;
+        command.query_async(&mut self.connection.clone()).await.map_err(|error| self.fault(error))
+    }
+
+    /// Runs commands atomically. Returns false if a watched key has changed.
+    pub async fn transaction(&self, commands: &[Cmd]) -> Result<bool, Fault> {
+        self.ensure_connected().map_err(fault)?;
+        let mut all = redis::pipe();
+        all.atomic();
+        for command in commands {
+            all.add_command(command.clone());
+        }
+        let results: RedisResult<Option<Vec<Value>>> = all.query_async(&mut self.connection.clone()).await;
+        Ok(results.map_err(|error| self.fault(error))?.is_some())
+    }
+
+    /// Compare-and-swap without a script. The caller must be the only user of the connection.
+    pub async fn swap_by_watch(&self, key: &str, was: &[u8], value: &[u8]) -> Result<bool, Fault> {
+        let before_write = |fault| match fault {
+            Fault::Interrupted(reason) => Fault::Unavailable(reason),
+            fault => fault,
+        };
+        loop {
+            // An earlier swap may have left a key watched.
+            self.query::<()>(&cmd("UNWATCH")).await.map_err(before_write)?;
+            self.query::<()>(cmd("WATCH").arg(key)).await.map_err(before_write)?;
+            let current: Option<Vec<u8>> = self.query(cmd("GET").arg(key)).await.map_err(before_write)?;
+            if current.as_deref() != Some(was) {
+                return Ok(false);
+            }
+            if self.transaction(&[super::change(key, Some(value))]).await? {
+                return Ok(true);
+            }
+        }
+    }
+
+    fn ensure_connected(&self) -> RedisResult<()> {
+        if self.state.driver.0.is_finished() {
+            return Err(io::Error::new(io::ErrorKind::NotConnected, NOT_SENT).into());
+        }
+        Ok(())
+    }
+
+    fn fault(&self, error: RedisError) -> Fault {
+        if is_read_only(&error) {
+            self.state.is_demoted.store(true, Relaxed);
+        }
+        fault(self.explained(error))
+    }
+
+    /// The client's own error does not tell that a reply was too long.
+    fn explained(&self, error: RedisError) -> RedisError {
+        if self.state.too_long.load(Relaxed) {
+            return (ErrorKind::Client, "too long", TooMuch::Answer.to_string()).into();
+        }
+        error
+    }
+}
+
+/// For the cluster client.
+impl ConnectionLike for Node {
+    fn req_packed_command<'a>(&'a mut self, command: &'a Cmd) -> RedisFuture<'a, Value> {
+        Box::pin(async move {
+            self.ensure_connected()?;
+            self.connection.req_packed_command(command).await.map_err(|error| self.explained(error))
+        })
+    }
+
+    fn req_packed_commands<'a>(
+        &'a mut self,
+        commands: &'a Pipeline,
+        offset: usize,
+        count: usize,
+    ) -> RedisFuture<'a, Vec<Value>> {
+        Box::pin(async move {
+            self.ensure_connected()?;
+            let values = self.connection.req_packed_commands(commands, offset, count).await;
+            values.map_err(|error| self.explained(error))
+        })
+    }
+
+    fn get_db(&self) -> i64 {
+        self.connection.get_db()
+    }
+}
+
+/// The errors that the server sent, as it wrote them. A transaction may have several.
+fn server_errors(error: &RedisError) -> Vec<String> {
+    let all = error.clone().into_server_errors().unwrap_or_default();
+    all.iter().map(|(_, error)| format!("{} {}", error.code(), error.details().unwrap_or_default())).collect()
+}
+
+/// Scripts of Redis 6 report it within another error.
+fn is_read_only(error: &RedisError) -> bool {
+    server_errors(error).iter().any(|text| text.starts_with("READONLY") || text.contains("-READONLY"))
+}
+
+/// Whether a failed command may have been applied, and whether a retry may help.
+pub(super) fn fault(error: RedisError) -> Fault {
+    let reason = server_errors(&error).into_iter().next().unwrap_or_else(|| error.to_string());
+    let code = reason.split(' ').next().unwrap_or_default();
+    match error.kind() {
+        _ if is_read_only(&error) => Fault::Unavailable(format!("the server is a replica: {reason}")),
+        _ if ["LOADING", "MASTERDOWN", "CLUSTERDOWN", "TRYAGAIN", "MOVED", "ASK", "BUSY"].contains(&code) => {
+            Fault::Unavailable(reason)
+        }
+        _ if code == "NOAUTH" => {
+            Fault::Unusable("the server requires a login: name one in `secret`".to_owned())
+        }
+        _ if ["OOM", "MISCONF", "NOREPLICAS", "DENIED"].contains(&code) => Fault::Unusable(reason),
+        ErrorKind::Server(ServerErrorKind::ExecAbort) => Fault::Rejected(reason),
+        ErrorKind::Server(_) | ErrorKind::Extension | ErrorKind::UnexpectedReturnType => {
+            Fault::Rejected(reason)
+        }
+        ErrorKind::Client => Fault::Rejected(error.detail().map_or(reason, str::to_owned)),
+        ErrorKind::Io if reason == NOT_SENT => Fault::Unavailable(reason),
+        _ => Fault::Interrupted(format!("the connection broke: {reason}")),
+    }
+}

@@ -1,0 +1,251 @@
+//! Redis as it is run in production: restarts, replicas, Sentinel, cluster mode, restricted users.
+
+use crate::process::{
+    Process, SOON, TestNode, all_keys, free_port, hosts, is_installed, until, writes_during,
+};
+use crate::server::certificate;
+use futures::FutureExt;
+use orbweave_wasm::Store;
+use redis::FromRedisValue;
+use std::sync::Arc;
+
+async fn redis(config: &str) -> Process {
+    let port = free_port();
+    let config = format!("bind 127.0.0.1\nport {port}\nsave \"\"\nrepl-diskless-sync-delay 0\n{config}");
+    Process::start("redis-server config", &config, port).await
+}
+
+/// Runs a command by the plain client.
+async fn run<T: FromRedisValue>(server: &Process, line: &str) -> redis::RedisResult<T> {
+    let client = redis::Client::open(format!("redis://127.0.0.1:{}", server.port))?;
+    let mut connection = client.get_multiplexed_async_connection().await?;
+    redis::Cmd::new().arg(line.split(' ').collect::<Vec<_>>()).query_async(&mut connection).await
+}
+
+async fn until_says(server: &Process, line: &str, text: &str) {
+    until(text, async || run::<String>(server, line).await.is_ok_and(|reply| reply.contains(text))).await;
+}
+
+async fn primary_and_replica() -> [Process; 2] {
+    let primary = redis("").await;
+    let replica = redis(&format!("replicaof 127.0.0.1 {}", primary.port)).await;
+    until_says(&replica, "INFO replication", "master_link_status:up").await;
+    until_says(&primary, "INFO replication", "state=online").await;
+    [primary, replica]
+}
+
+/// Increments a new key 200 times a second during a fault, and checks how often each was applied. Replication is
+/// asynchronous, so a primary that dies may take some acknowledged writes with it.
+async fn survives(name: &str, store: &Arc<dyn Store>, lost_max: usize, fault: impl Future<Output = ()>) {
+    let writes =
+        writes_during(name, |key| store.add(key, 1, SOON).map(|sum| sum.map(drop)).boxed(), fault).await;
+    let values = store.get(writes.iter().map(|write| write.key.clone()).collect(), SOON).await.unwrap();
+    let mut lost = 0;
+    for (write, value) in writes.iter().zip(values) {
+        let times = value.map_or(0, |digits| String::from_utf8(digits).unwrap().parse().unwrap());
+        lost += usize::from(!write.allows(times));
+        assert!(
+            write.allows(times) || times == 0,
+            "{} was applied {times} times: {:?}",
+            write.key,
+            write.result
+        );
+    }
+    println!("{name}: the server lost {lost}");
+    assert!(lost <= lost_max);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_closed_connection_costs_no_request_and_a_restart_no_write() {
+    if !is_installed("redis-server") {
+        return;
+    }
+    let (mut server, node) = (redis("appendonly yes").await, TestNode::new());
+    let store = node.store(&format!("redis://127.0.0.1:{}", server.port), None);
+    for sum in 1..=3 {
+        assert_eq!(store.add("visits".into(), 1, SOON).await, Ok(sum));
+        run::<()>(&server, "CLIENT KILL TYPE normal").await.unwrap();
+        // A read may race with the close. A write that does so is rightly reported as unknown.
+        assert!(store.get(vec!["visits".into()], SOON).await.is_ok());
+        run::<()>(&server, "CONFIG SET timeout 1").await.unwrap();
+        until_says(&server, "INFO clients", "connected_clients:1\r").await;
+    }
+    survives("restart", &store, 0, async {
+        server.kill();
+        until("an outage", async || !node.providers.outages().is_empty()).await;
+        server.restart().await;
+        until_says(&server, "PING", "PONG").await;
+    })
+    .await;
+    assert_eq!(node.providers.outages(), []);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn writes_follow_a_failover_that_leaves_the_connection_open() {
+    if !is_installed("redis-server") {
+        return;
+    }
+    let (servers, node) = (primary_and_replica().await, TestNode::new());
+    let store = node.store(&format!("redis://{}", hosts(&servers)), None);
+    survives("failover", &store, 0, async {
+        run::<()>(&servers[0], "FAILOVER").await.unwrap();
+        until_says(&servers[1], "INFO replication", "role:master").await;
+    })
+    .await;
+    let replica = node.store(&format!("redis://{}", hosts(&servers[..1])), None);
+    assert!(replica.get(vec!["a".into()], SOON).await.is_ok());
+    assert!(replica.add("a".into(), 1, SOON).await.unwrap_err().contains("is a replica"));
+}
+
+async fn sentinel(primary: &str, port: u16) -> Process {
+    let own = free_port();
+    let config = format!(
+        "bind 127.0.0.1\nport {own}\nsentinel monitor main {primary} {port} 1\n\
+         sentinel down-after-milliseconds main 1500\nsentinel failover-timeout main 5000"
+    );
+    Process::start("redis-server config --sentinel", &config, own).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn sentinels_lead_to_the_new_primary_when_the_old_one_hangs() {
+    if !is_installed("redis-server") {
+        return;
+    }
+    let ([primary, replica], node) = (primary_and_replica().await, TestNode::new());
+    let sentinel = sentinel("127.0.0.1", primary.port).await;
+    until_says(&sentinel, "INFO sentinel", "slaves=1").await;
+    let url =
+        |name| format!("redis+sentinel://127.0.0.1:{},127.0.0.1:{}/{name}/2", free_port(), sentinel.port);
+    survives("sentinel", &node.store(&url("main"), None), 3, async {
+        primary.freeze();
+        until_says(&sentinel, "INFO sentinel", &format!(":{},slaves", replica.port)).await;
+    })
+    .await;
+    until_says(&replica, "INFO keyspace", "db2:").await;
+    let error = async |url: &str| node.store(url, None).get(vec!["a".into()], SOON).await.unwrap_err();
+    let unknown = error(&format!("redis+sentinel://127.0.0.1:{}/other", sentinel.port)).await;
+    assert!(unknown.contains("knows no primary called other"), "{unknown}");
+    let direct = error(&format!("redis://127.0.0.1:{}", sentinel.port)).await;
+    assert!(direct.contains("write redis+sentinel://"), "{direct}");
+}
+
+/// Three primaries that announce these addresses.
+async fn cluster(addresses: [&str; 3]) -> Vec<Process> {
+    let mut servers = Vec::new();
+    for (address, slots) in addresses.into_iter().zip(["0 5000", "5001 10000", "10001 16383"]) {
+        let server = cluster_node(address, servers.first()).await;
+        run::<()>(&server, &format!("CLUSTER ADDSLOTSRANGE {slots}")).await.unwrap();
+        servers.push(server);
+    }
+    for server in &servers {
+        until_says(server, "CLUSTER INFO", "cluster_state:ok").await;
+    }
+    servers
+}
+
+async fn cluster_node(address: &str, member: Option<&Process>) -> Process {
+    let bus = free_port();
+    let config = format!(
+        "bind 127.0.0.1 127.0.0.2\ncluster-enabled yes\ncluster-port {bus}\ncluster-node-timeout 2000\n\
+         cluster-announce-ip {address}"
+    );
+    let server = redis(&config).await;
+    if let Some(member) = member {
+        run::<()>(member, &format!("CLUSTER MEET {address} {} {bus}", server.port)).await.unwrap();
+    }
+    server
+}
+
+async fn id(server: &Process) -> String {
+    run(server, "CLUSTER MYID").await.unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_serves_all_operations_while_a_slot_moves_and_after_its_listed_node_dies() {
+    if !is_installed("redis-server") {
+        return;
+    }
+    let (mut servers, node) = (cluster(["127.0.0.1"; 3]).await, TestNode::new());
+    let store = node.store(&format!("redis://{}", hosts(&servers[..1])), None);
+    let mut keys: Vec<String> = (0..4_000).map(|n| format!("k{n}")).collect();
+    let values: Vec<_> = keys.iter().map(|key| Some(key.clone().into_bytes())).collect();
+    store.set(keys.iter().cloned().zip(values.clone()).collect(), 3 * SOON).await.unwrap();
+    assert!(store.get(keys.clone(), 3 * SOON).await.unwrap() == values);
+    let mut listed = all_keys(&*store).await;
+    listed.sort();
+    keys.sort();
+    assert!(listed == keys);
+
+    // The key `b` is in slot 3300, on the first server.
+    assert_eq!(store.swap("b".into(), None, b"1".to_vec(), SOON).await, Ok(true));
+    let (from, to) = (&servers[0], &servers[1]);
+    run::<()>(to, &format!("CLUSTER SETSLOT 3300 IMPORTING {}", id(from).await)).await.unwrap();
+    run::<()>(from, &format!("CLUSTER SETSLOT 3300 MIGRATING {}", id(to).await)).await.unwrap();
+    run::<()>(from, &format!("MIGRATE 127.0.0.1 {} b 0 5000", to.port)).await.unwrap();
+    assert_eq!(store.swap("b".into(), Some(b"1".to_vec()), b"5".to_vec(), SOON).await, Ok(true));
+    assert_eq!(store.add("b".into(), 1, SOON).await, Ok(6));
+    for server in [from, to] {
+        run::<()>(server, "CLUSTER SETSLOT 3300 STABLE").await.unwrap();
+    }
+
+    let replica = cluster_node("127.0.0.1", Some(from)).await;
+    let replicate = format!("CLUSTER REPLICATE {}", id(from).await);
+    until("a replica", async || run::<()>(&replica, &replicate).await.is_ok()).await;
+    until_says(&replica, "INFO replication", "master_link_status:up").await;
+    until_says(&replica, "CLUSTER INFO", "cluster_state:ok").await;
+    for server in &servers[1..] {
+        until_says(server, "CLUSTER NODES", "slave").await;
+    }
+    survives("cluster", &store, 3, async {
+        servers[0].kill();
+        until_says(&replica, "INFO replication", "role:master").await;
+        for server in [&servers[1], &servers[2], &replica] {
+            until_says(server, "CLUSTER INFO", "cluster_state:ok").await;
+        }
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn announced_addresses_must_pass_the_policy() {
+    if !is_installed("redis-server") {
+        return;
+    }
+    let node = TestNode::new();
+    let (cluster, hidden) =
+        (cluster(["127.0.0.1", "127.0.0.1", "127.0.0.2"]).await, redis("bind 127.0.0.1 127.0.0.2").await);
+    let sentinel = sentinel("127.0.0.2", hidden.port).await;
+    for url in [
+        format!("redis://{}", hosts(&cluster[..1])),
+        format!("redis+sentinel://{}/main", hosts(std::slice::from_ref(&sentinel))),
+    ] {
+        let error = node.store(&url, None).add("b".into(), 1, SOON).await.unwrap_err();
+        assert!(error.contains("127.0.0.2") && error.contains("--allow-network"), "{url}: {error}");
+    }
+}
+
+#[tokio::test]
+async fn a_user_without_scripts_swaps_and_logs_in_with_an_encoded_password_over_tls() {
+    if !is_installed("redis-server") {
+        return;
+    }
+    let (tls, file) = (free_port(), |name| certificate(name).display().to_string());
+    let config = format!(
+        "user app on >p@ss/w%41 ~* +@all -@scripting -@admin\ntls-port {tls}\ntls-auth-clients no\n\
+         tls-cert-file {}\ntls-key-file {}",
+        file("service.pem"),
+        file("service.key")
+    );
+    let _server = redis(&config).await;
+    for (number, password) in ["p%40ss%2Fw%2541", "p@ss/w%41"].into_iter().enumerate() {
+        let node = TestNode::new();
+        let login = node.login(&format!("rediss://app:{password}@localhost:{tls}"), "");
+        let (store, key) = (node.store(&format!("rediss://localhost:{tls}"), login), number.to_string());
+        assert_eq!(store.swap(key.clone(), None, vec![0], SOON).await, Ok(true));
+        let swaps = (1..=8).map(|new| store.swap(key.clone(), Some(vec![0]), vec![new], SOON));
+        let won: Vec<bool> = futures::future::try_join_all(swaps).await.unwrap();
+        let winner = won.iter().position(|won| *won).unwrap() as u8 + 1;
+        assert_eq!(won.iter().filter(|won| **won).count(), 1);
+        assert_eq!(store.get(vec![key], SOON).await, Ok(vec![Some(vec![winner])]));
+    }
+}

@@ -1,0 +1,97 @@
+//! External providers that fail, as an operator sees them.
+
+use crate::support::{Mesh, PASSWORD, Server, manifest, secs, turn, until, web, web_put};
+use serde_json::Value;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+const LOOPBACK: &str = "--allow-network=127.0.0.0/8";
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_store_that_is_down_shows_on_every_node_once_and_its_recovery_needs_no_request() {
+    let Some(mut redis) = Server::redis() else { return };
+    let _turn = turn().await;
+    let mesh = Mesh::start(&[("n1", &[]), ("n2", &[LOOPBACK, "--label=runs=shop"])]).await;
+    let (other, holder) = (&mesh.nodes[0], &mesh.nodes[1]);
+    other.set_secret("login", PASSWORD).await;
+    let store = format!("{{ redis: \"redis://127.0.0.1:{}\", secret: login }}", redis.port);
+    let spec = format!(
+        "requires: {{ runs: shop }}\nuses: {{ keyvalue: {{ default: {store} }} }}\nroute: {{ host: shop.mesh }}\n"
+    );
+    other.deploy(&manifest("shop", "keep-value", &spec)).await;
+    until("a write", secs(60), async || {
+        web_put(holder.ingress(), "shop.mesh", "/k", b"1".to_vec())
+            .await
+            .ok()
+            .filter(|response| response.status == 200)
+    })
+    .await;
+
+    redis.kill();
+    for _ in 0..20 {
+        assert_eq!(web(holder.ingress(), "shop.mesh", "/k", "").await.unwrap().status, 503);
+    }
+    let output = async |args: &[&str]| other.run(args).await.out;
+    for args in [&["logs", "shop"][..], &["describe", "shop"], &["doctor"], &["provider", "ls", "shop"]] {
+        let parts = ["keyvalue.default", "failing on n2 since 20", "refused"];
+        until(&args.join(" "), secs(30), async || {
+            let text = output(args).await;
+            parts.iter().all(|part| text.contains(part)).then_some(())
+        })
+        .await;
+    }
+    assert!(holder.run(&["status"]).await.out.contains("has been failing"));
+
+    redis.restart();
+    until("the recovery", secs(30), async || {
+        output(&["logs", "shop"]).await.contains("no longer fails").then_some(())
+    })
+    .await;
+    let rows: Value = other.run(&["provider", "ls", "shop", "-o", "json"]).await.json();
+    assert_eq!(rows[0]["failing"], serde_json::json!([]));
+    assert_eq!(output(&["logs", "shop"]).await.matches("has been failing").count(), 1);
+    let events = holder.events().await;
+    assert_eq!(events.iter().filter(|event| event.text.contains("has been failing")).count(), 1);
+}
+
+/// An S3 server that can only list the empty bucket `photos`.
+async fn bucket_server() -> String {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let origin = format!("http://{}", listener.local_addr().unwrap());
+    tokio::spawn(async move {
+        while let Ok((mut stream, _)) = listener.accept().await {
+            let mut head = [0; 4_096];
+            let len = stream.read(&mut head).await.unwrap();
+            let head = String::from_utf8_lossy(&head[..len]);
+            let response = match head.starts_with("GET /photos?") && head.contains("Credential=KEY/") {
+                true => "200 OK\r\nconnection: close\r\n\r\n<ListBucketResult/>",
+                false => "404 Not Found\r\nconnection: close\r\n\r\n<Error><Code>NoSuchBucket</Code></Error>",
+            };
+            stream.write_all(format!("HTTP/1.1 {response}").as_bytes()).await.unwrap();
+        }
+    });
+    origin
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_nodes_try_a_bucket_before_it_becomes_the_provider() {
+    let _turn = turn().await;
+    let mesh = Mesh::start(&[("n1", &[LOOPBACK]), ("n2", &[LOOPBACK])]).await;
+    let (node, origin) = (&mesh.nodes[0], bucket_server().await);
+    node.set_secret("keys", "KEY:SECRET").await;
+    node.deploy(&manifest(
+        "shop",
+        "keep-object",
+        "replicas: each-node\nuses: { blobstore: { objects: mesh } }\n",
+    ))
+    .await;
+    mesh.settled("shop", 2, &mesh.ids().await, secs(60)).await;
+    let set = async |bucket: &str| {
+        node.run(&["provider", "set", "shop", &format!("blobstore={origin}/{bucket}"), "--secret=keys"]).await
+    };
+    let refused = set("fotos").await.failed();
+    assert!(refused.contains("has no bucket") && refused.contains("stays where it was"), "{refused}");
+    assert!(!node.run(&["provider", "ls", "shop"]).await.ok().contains("fotos"));
+    let accepted = set("photos").await;
+    assert!(!accepted.err.contains("not tried"), "{}", accepted.err);
+    assert!(accepted.ok().contains("/photos"));
+}
