@@ -352,7 +352,9 @@ fn to_open(listens: SocketAddr) -> SocketAddr {
 }
 
 fn start_tracing() {
-    let default = "warn,orbweave=info,orbweave_core=info,orbweave_net=info,orbweave_wasm=info";
+    // The clients of Redis and NATS would log every failed attempt. The node reports each outage once.
+    let default =
+        "warn,orbweave=info,orbweave_core=info,orbweave_net=info,orbweave_wasm=info,redis=off,async_nats=off";
     let filter = tracing_subscriber::EnvFilter::try_from_env("ORBWEAVE_LOG")
         .unwrap_or_else(|_| tracing_subscriber::EnvFilter::new(default));
     let colour = std::io::stderr().is_terminal() && output::colour_on_stderr();

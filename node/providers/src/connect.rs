@@ -73,8 +73,8 @@ pub(crate) enum Refusal {
     #[error("the manifest does not name {host}:{port}: say `uses: {{ {field}: [\"{host}:{port}\"] }}` in it")]
     NotNamed { host: String, port: u16, field: &'static str },
     #[error(
-        "{0} has no public address: start the node with --allow-network and its range, or name the address itself \
-         in the manifest where it is one of a private network"
+        "{0} has no public address: start the node with --allow-network and its range. For a private \
+         network, but not for loopback, naming the IP address in the manifest also works"
     )]
     Private(String),
     #[error("{host} has no address: {why}")]

@@ -7,8 +7,18 @@ use std::time::{Duration, Instant, SystemTime};
 
 /// An outage lasts at least so long after its last failure, so that a provider that fails in part does not flap.
 const QUIET_FOR: Duration = Duration::from_secs(3);
+/// If the server refuses one kind of request, only a success of that kind shows a recovery. Without either, the
+/// outage ends after this.
+const REFUSAL_LASTS: Duration = Duration::from_secs(300);
 /// A server's error message may be of any length.
 const REASON_CHARS_MAX: usize = 400;
+
+/// The kind of a request. A read may be repeated after it has reached the server.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Access {
+    Read,
+    Write,
+}
 
 /// A provider that fails on this node.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -40,11 +50,13 @@ struct Failing {
     reason: String,
     /// A request has succeeded since the last failure.
     has_recovered: bool,
+    /// The kind of request that the server has refused, and not accepted since.
+    refused: Option<Access>,
 }
 
 impl Failing {
     fn is_over(&self) -> bool {
-        self.has_recovered && self.last.elapsed() >= QUIET_FOR
+        self.has_recovered && self.last.elapsed() >= self.refused.map_or(QUIET_FOR, |_| REFUSAL_LASTS)
     }
 }
 
@@ -67,17 +79,22 @@ impl Health {
             .find(|health| health.name == name && health.url == url)
     }
 
-    pub fn succeeded(&self) {
-        if self.has_failed.load(Relaxed) {
-            self.failing().iter_mut().for_each(|failing| failing.has_recovered = true);
+    /// The server has responded, and has accepted this kind of request if one is given.
+    pub fn responded(&self, accepted: Option<Access>) {
+        if self.has_failed.load(Relaxed)
+            && let Some(failing) = self.failing().as_mut()
+        {
+            failing.has_recovered = true;
+            failing.refused.take_if(|refused| Some(*refused) == accepted);
         }
     }
 
-    pub fn failed(&self, reason: &str) {
+    /// A request has failed. `refused` is its kind if the server may still accept the other kind.
+    pub fn failed(&self, reason: &str, refused: Option<Access>) {
         let mut failing = self.failing();
         let since = failing.as_ref().map_or_else(SystemTime::now, |failing| failing.since);
         let reason = reason.chars().filter(|c| !c.is_control()).take(REASON_CHARS_MAX).collect();
-        *failing = Some(Failing { since, last: Instant::now(), reason, has_recovered: false });
+        *failing = Some(Failing { since, last: Instant::now(), reason, has_recovered: false, refused });
         self.has_failed.store(true, Relaxed);
     }
 

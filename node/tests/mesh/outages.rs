@@ -15,7 +15,7 @@ async fn a_store_that_is_down_shows_on_every_node_once_and_its_recovery_needs_no
     other.set_secret("login", PASSWORD).await;
     let store = format!("{{ redis: \"redis://127.0.0.1:{}\", secret: login }}", redis.port);
     let spec = format!(
-        "requires: {{ runs: shop }}\nuses: {{ keyvalue: {{ default: {store} }} }}\nroute: {{ host: shop.mesh }}\n"
+        "placement: {{ requires: [runs=shop] }}\nuses: {{ keyvalue: {{ default: {store} }} }}\nroute: {{ host: shop.mesh }}\n"
     );
     other.deploy(&manifest("shop", "keep-value", &spec)).await;
     until("a write", secs(60), async || {

@@ -17,8 +17,8 @@ const STALLED_AFTER: Duration = Duration::from_secs(45);
 const LAST_REPORTS: Duration = Duration::from_secs(2);
 /// Longer than a node tries a bucket.
 const BUCKET_REPORTS: Duration = Duration::from_secs(15);
-const CHECK_ADDRESS: &str = "check the address and the login (--secret NAME); for loopback or a private name \
-    every node needs `up --allow-network ADDRESS`";
+const CHECK_ADDRESS: &str = "check the address (its port, and whether the server uses TLS) and the login \
+    (--secret NAME)";
 /// Off a terminal progress is a line so often.
 const LINE_EVERY: Duration = Duration::from_secs(5);
 

@@ -149,8 +149,8 @@ fn check_fit(section: &Section, store: &Remote) -> Result<(), Failure> {
             ))
             .fix(format!("raise its limit in the manifest to at least `{{ mesh: {mib}Mi }}`, and deploy")))
         }
-        None => Err(Failure::new(format!("{store} is read-only, since the manifest no longer names it"))
-            .fix("deploy a manifest that names it")),
+        None => Err(Failure::new(format!("{store} is read-only, since the workload no longer uses it"))
+            .fix("deploy a manifest that names it, or swap its provider back to `mesh` with `provider set`")),
     }
 }
 

@@ -54,6 +54,11 @@ impl StoreName {
             return Err(Failure::new(format!("there is no store {self}"))
                 .fix(format!("name one of these: {}", names(&others))));
         }
+        for store in selected.iter().filter(|store| store.info.bytes_max.is_none()) {
+            output::warn(&format!(
+                "{store} is an old copy: the workload now uses another provider, or no longer has this store"
+            ));
+        }
         Ok(selected)
     }
 }

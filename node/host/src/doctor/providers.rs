@@ -34,7 +34,7 @@ pub fn findings(mut outages: Vec<OutageView>) -> Vec<Finding> {
         let nodes: Vec<String> = all.iter().map(|outage| outage.node.clone()).collect();
         let first = OutageView { node: some_of(&nodes), ..all.first()?.clone() };
         let fix = format!(
-            "check the server and its login; or change the provider: orbweave provider set {} {}=ADDRESS",
+            "check the server and its login; or change the provider: orbweave provider set {} {}=ADDRESS --secret NAME",
             first.workload, first.name
         );
         Some(Finding::error(CODE, summary(&first), fix))

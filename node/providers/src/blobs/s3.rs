@@ -6,7 +6,7 @@ mod transport;
 
 use super::parts::Parts;
 use crate::connect::Exit;
-use crate::health::Health;
+use crate::health::{Access, Health};
 use crate::http::Client;
 use crate::limit;
 use crate::tls::Tls;
@@ -111,21 +111,21 @@ impl Bucket {
         self.page(None, 1).await.map(drop).map_err(|error| error.to_string())
     }
 
-    /// Fails unless the bucket exists.
+    /// Fails if the server is down or has no such bucket. Some servers give objects, but no lists.
     pub async fn probe(&self) -> Result<(), String> {
         match self.page(None, 1).await {
-            Ok(_) | Err(ListError::Denied) => {
-                *self.0.seen.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
-                self.0.health.succeeded();
-                Ok(())
-            }
-            Err(error) => Err(self.failed(error.to_string())),
+            Ok(_) | Err(ListError::Denied) => self.0.health.responded(None),
+            Err(ListError::Other(_)) => {}
+            Err(error) => return Err(self.failed(error.to_string(), None)),
         }
+        *self.0.seen.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+        Ok(())
     }
 
     /// The result for the guest, where "not found" is None unless the bucket is missing.
     async fn found<T>(&self, result: Result<T, Error>) -> Result<Option<T>, String> {
-        let Err(Error::NotFound { .. }) = result else { return self.noted(result).map(Some) };
+        let Err(Error::NotFound { .. }) = result else { return self.noted(Access::Read, result).map(Some) };
+        self.0.health.responded(Some(Access::Read));
         let seen = *self.0.seen.lock().unwrap_or_else(PoisonError::into_inner);
         if seen.is_none_or(|at| at.elapsed() >= BUCKET_CHECK_EVERY) {
             self.probe().await?;
@@ -138,30 +138,30 @@ impl Bucket {
         if let Err(Error::NotFound { .. }) = result {
             self.probe().await?;
         }
-        self.noted(result)
+        self.noted(Access::Write, result)
     }
 
     /// Notes the server's health, and words an error. Servers repeat the login's key when they refuse it, so
     /// those messages are replaced.
-    fn noted<T>(&self, result: Result<T, Error>) -> Result<T, String> {
-        result.inspect(|_| self.0.health.succeeded()).map_err(|error| match error {
+    fn noted<T>(&self, access: Access, result: Result<T, Error>) -> Result<T, String> {
+        result.inspect(|_| self.0.health.responded(Some(access))).map_err(|error| match error {
             Error::NotFound { .. } => "the object or its upload was deleted meanwhile".to_owned(),
             Error::Precondition { .. } => "the object was changed while it was read".to_owned(),
             Error::PermissionDenied { .. } | Error::Unauthenticated { .. } => {
-                self.failed("the server refused it: see its login in `secret`".to_owned())
+                self.failed("the server refused it: see its login in `secret`".to_owned(), Some(access))
             }
             error => match innermost(&error) {
                 // The response to a bad session token repeats the token.
-                text if text.contains("Token") => {
-                    self.failed("the server refused the session token: renew it in `secret`".to_owned())
+                text if ["Token</Code>", "<Code>Token", "<Token"].iter().any(|part| text.contains(part)) => {
+                    self.failed("the server refused the session token: renew it in `secret`".to_owned(), None)
                 }
-                text => self.failed(text),
+                text => self.failed(text, None),
             },
         })
     }
 
-    fn failed(&self, reason: String) -> String {
-        self.0.health.failed(&reason);
+    fn failed(&self, reason: String, refused: Option<Access>) -> String {
+        self.0.health.failed(&reason, refused);
         reason
     }
 
@@ -192,13 +192,13 @@ impl Bucket {
         let upload = guard.0.insert(self.written(store.put_multipart(&key).await).await?);
         while !part.is_empty() {
             let is_last = part.len() < limit::PART_BYTES;
-            self.noted(upload.put_part(part.into()).await)?;
+            self.noted(Access::Write, upload.put_part(part.into()).await)?;
             if is_last {
                 break;
             }
             part = parts.next().await?;
         }
-        self.noted(upload.complete().await)?;
+        self.noted(Access::Write, upload.complete().await)?;
         guard.0 = None;
         Ok(())
     }
@@ -214,8 +214,11 @@ impl Bucket {
                 }
                 let range = Some(GetRange::Bounded(at..end));
                 let options = GetOptions { range, if_match: etag, ..GetOptions::default() };
-                let result = bucket.noted(bucket.0.store.get_opts(&key, options).await)?;
-                Ok::<_, String>(Some((result.into_stream().map(move |chunk| bucket.noted(chunk)), end)))
+                let result = bucket.noted(Access::Read, bucket.0.store.get_opts(&key, options).await)?;
+                Ok::<_, String>(Some((
+                    result.into_stream().map(move |chunk| bucket.noted(Access::Read, chunk)),
+                    end,
+                )))
             }
         })
         .try_flatten()
@@ -227,9 +230,9 @@ impl Bucket {
         let (keys, next) = match self.page(token, limit::KEYS_LISTED_MAX).await {
             Ok(page) => page,
             Err(denied @ ListError::Denied) => return Err(denied.to_string()),
-            Err(error) => return Err(self.failed(error.to_string())),
+            Err(error) => return Err(self.failed(error.to_string(), None)),
         };
-        self.0.health.succeeded();
+        self.0.health.responded(None);
         let names = keys.iter().filter_map(|key| key.strip_prefix(&self.0.address.prefix));
         Ok((names.filter(|name| self.key(name).is_ok()).map(str::to_owned).collect(), next))
     }

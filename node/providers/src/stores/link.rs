@@ -3,9 +3,12 @@
 //! A request is repeated only if it cannot have been applied, or if it is a read.
 
 use crate::connect::Exit;
+pub(super) use crate::health::Access;
 use crate::health::Health;
 use crate::limit;
 use crate::share::Idle;
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
 use std::future::Future;
 use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -17,12 +20,15 @@ const RETRY_FOR: Duration = Duration::from_millis(1_500);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// If a response takes longer, the server may hang, so later requests get a new connection.
 const STALLED_AFTER: Duration = Duration::from_secs(2);
+/// If connecting takes longer, another attempt starts beside it: a replica may have replaced a server that hangs.
+const REDIAL_AFTER: Duration = Duration::from_millis(1_500);
 /// A connection that was idle for longer is replaced: load balancers and NATs drop those without notice.
 const IDLE_MAX: Duration = Duration::from_secs(120);
 /// A guest's short timeout says nothing about the server.
 const OUTAGE_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 
 pub(super) const TIMED_OUT: &str = "it did not answer in time";
+const MAY_BE_WRITTEN: &str = "; it may have been written";
 
 /// Why a request to a server failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -35,6 +41,8 @@ pub(super) enum Fault {
     Unusable(String),
     /// The request may have been applied.
     Interrupted(String),
+    /// We closed the connection because of a response, perhaps to another request. It may have been applied.
+    Aborted(String),
 }
 
 impl Fault {
@@ -42,16 +50,10 @@ impl Fault {
         let (Self::Rejected(reason)
         | Self::Unavailable(reason)
         | Self::Unusable(reason)
-        | Self::Interrupted(reason)) = self;
+        | Self::Interrupted(reason)
+        | Self::Aborted(reason)) = self;
         reason
     }
-}
-
-/// Whether a request may be repeated after it has reached the server.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Access {
-    Read,
-    Write,
 }
 
 /// Opens connections to the servers of one store.
@@ -107,14 +109,22 @@ impl<D: Dial> Link<D> {
     ) -> Result<T, String> {
         let (started, mut is_retry) = (Instant::now(), false);
         loop {
-            let (reason, may_retry, is_unknown) = match self.attempt(deadline, &send).await {
+            let (result, was_sent) = match self.connection(deadline).await {
+                Ok(connection) => (self.attempt(connection, deadline, &send).await, true),
+                Err(fault) => (Err(fault), false),
+            };
+            let (reason, may_retry, is_unknown) = match result {
                 Ok(response) => {
-                    self.succeeded();
+                    self.responded(Some(access));
                     return Ok(response);
                 }
                 Err(Fault::Rejected(reason)) => {
-                    self.succeeded();
+                    self.responded(None);
                     return Err(self.error(&reason));
+                }
+                Err(Fault::Aborted(reason)) => {
+                    let unknown = if access == Access::Write { MAY_BE_WRITTEN } else { "" };
+                    return Err(self.error(&format!("{reason}{unknown}")));
                 }
                 Err(Fault::Unavailable(reason)) => (reason, true, false),
                 Err(Fault::Unusable(reason)) => (reason, false, false),
@@ -125,9 +135,10 @@ impl<D: Dial> Link<D> {
             let pause = if is_retry { RETRY_PAUSE } else { Duration::ZERO };
             if !may_retry || now + pause >= deadline || (is_retry && now >= since + RETRY_FOR) {
                 if reason != TIMED_OUT || now - started >= OUTAGE_TIMEOUT_MIN {
-                    self.health.failed(&reason);
+                    let is_refused_write = access == Access::Write && was_sent && !is_unknown;
+                    self.health.failed(&reason, is_refused_write.then_some(access));
                 }
-                let unknown = if is_unknown { "; it may have been written" } else { "" };
+                let unknown = if is_unknown { MAY_BE_WRITTEN } else { "" };
                 return Err(self.error(&format!("{reason}{unknown}")));
             }
             if std::mem::replace(&mut is_retry, true) {
@@ -141,23 +152,26 @@ impl<D: Dial> Link<D> {
         format!("the store {}: {reason}", self.name)
     }
 
-    fn succeeded(&self) {
+    fn responded(&self, accepted: Option<Access>) {
         self.state().failing_since = None;
-        self.health.succeeded();
+        self.health.responded(accepted);
+    }
+
+    async fn connection(&self, deadline: Instant) -> Result<Arc<D::Connection>, Fault> {
+        if let Some(connection) = self.current() {
+            return Ok(connection);
+        }
+        // Boxed, or every request would carry the state of a TLS handshake.
+        let connected = timeout_at(deadline, Box::pin(self.connect())).await;
+        connected.map_err(|_| Fault::Unavailable(TIMED_OUT.to_owned()))?
     }
 
     async fn attempt<T, F: Future<Output = Result<T, Fault>>>(
         &self,
+        connection: Arc<D::Connection>,
         deadline: Instant,
         send: &impl Fn(Arc<D::Connection>) -> F,
     ) -> Result<T, Fault> {
-        let connection = match self.current() {
-            Some(connection) => connection,
-            // Boxed, or every request would carry the state of a TLS handshake.
-            None => timeout_at(deadline, Box::pin(self.connect()))
-                .await
-                .map_err(|_| Fault::Unavailable(TIMED_OUT.to_owned()))??,
-        };
         let mut response = pin!(send(Arc::clone(&connection)));
         if let Ok(response) = timeout_at(deadline.min(Instant::now() + STALLED_AFTER), &mut response).await {
             return response;
@@ -184,12 +198,22 @@ impl<D: Dial> Link<D> {
         if let Some(fault) = self.recent_refusal() {
             return Err(fault);
         }
-        let dialed = timeout(limit::STORE_CONNECT, self.dialer.dial()).await;
+        let dialed = timeout(limit::STORE_CONNECT, self.dial()).await;
         let dialed = dialed.unwrap_or_else(|_| Err(Fault::Unavailable(TIMED_OUT.to_owned()))).map(Arc::new);
         let (mut state, now) = (self.state(), Instant::now());
         state.open = dialed.clone().ok().map(|connection| (connection, now));
         state.refused = dialed.clone().err().map(|fault| (now, fault));
         dialed
+    }
+
+    async fn dial(&self) -> Result<D::Connection, Fault> {
+        let mut attempts = FuturesUnordered::new();
+        loop {
+            attempts.push(self.dialer.dial());
+            if let Ok(Some(result)) = timeout(REDIAL_AFTER, attempts.next()).await {
+                return result;
+            }
+        }
     }
 
     fn recent_refusal(&self) -> Option<Fault> {

@@ -4,6 +4,7 @@ mod cluster;
 mod dialer;
 mod node;
 mod reply;
+mod sentinel;
 
 use super::link::{Access, Fault, Link};
 use super::servers::Servers;
@@ -132,7 +133,7 @@ impl Shared {
         let together = |connection: Arc<Connection>| async move {
             match (&*connection, commands) {
                 (_, [only]) => connection.query::<()>(only).await.map(|()| true),
-                (Connection::Single(node), _) => node.transaction(commands).await,
+                (Connection::Single(node, _), _) => node.transaction(commands).await,
                 (Connection::Cluster(_), _) => Ok(false),
             }
         };
@@ -174,7 +175,7 @@ impl Shared {
         let link = waited.map_err(|_| self.link.error(super::link::TIMED_OUT))?;
         let swap = |connection: Arc<Connection>| async move {
             match &*connection {
-                Connection::Single(node) => node.swap_by_watch(key, was, value).await,
+                Connection::Single(node, _) => node.swap_by_watch(key, was, value).await,
                 Connection::Cluster(_) => {
                     self.lacks_scripts.store(false, Relaxed);
                     Err(Fault::Rejected(
@@ -236,7 +237,7 @@ impl Store for Redis {
             let cursor = from.unwrap_or(0);
             let page = |connection: Arc<Connection>| async move {
                 match &*connection {
-                    Connection::Single(node) => node.query(&scan(cursor)).await,
+                    Connection::Single(node, _) => node.query(&scan(cursor)).await,
                     Connection::Cluster(cluster) => cluster.scan(cursor).await,
                 }
             };

@@ -74,6 +74,11 @@ impl Servers {
         if borrows { &self.first().host } else { &server.host }
     }
 
+    /// The same where announcements are not authenticated, so that only listed names can be trusted.
+    pub fn listed_tls_name<'a>(&'a self, server: &'a Server) -> &'a str {
+        if self.listed.contains(server) { &server.host } else { &self.first().host }
+    }
+
     /// The addresses of a server that the policy allows.
     pub async fn addresses(&self, server: &Server) -> Result<Vec<IpAddr>, Fault> {
         let found = self.exit.found(&server.host, limit::STORE_CONNECT).await.map_err(fault)?;

@@ -30,7 +30,9 @@ async fn primary_and_replica() -> [Process; 2] {
     let primary = redis("").await;
     let replica = redis(&format!("replicaof 127.0.0.1 {}", primary.port)).await;
     until_says(&replica, "INFO replication", "master_link_status:up").await;
-    until_says(&primary, "INFO replication", "state=online").await;
+    // The primary holds its writes back until the replica's first acknowledgement.
+    run::<()>(&primary, "SET replicated 1").await.unwrap();
+    until("replication", async || run(&replica, "EXISTS replicated").await.unwrap_or(false)).await;
     [primary, replica]
 }
 
@@ -60,7 +62,7 @@ async fn a_closed_connection_costs_no_request_and_a_restart_no_write() {
     if !is_installed("redis-server") {
         return;
     }
-    let (mut server, node) = (redis("appendonly yes").await, TestNode::new());
+    let (mut server, node) = (redis("appendonly yes\nappendfsync always").await, TestNode::new());
     let store = node.store(&format!("redis://127.0.0.1:{}", server.port), None);
     for sum in 1..=3 {
         assert_eq!(store.add("visits".into(), 1, SOON).await, Ok(sum));
@@ -97,6 +99,40 @@ async fn writes_follow_a_failover_that_leaves_the_connection_open() {
     assert!(replica.add("a".into(), 1, SOON).await.unwrap_err().contains("is a replica"));
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_server_that_refuses_only_writes_fails_until_a_write_succeeds() {
+    if !is_installed("redis-server") {
+        return;
+    }
+    let (server, node) = (redis("maxmemory 1").await, TestNode::new());
+    let store = node.store(&format!("redis://127.0.0.1:{}", server.port), None);
+    assert!(store.add("a".into(), 1, SOON).await.unwrap_err().contains("OOM"));
+    // Longer than reads would take to end another outage.
+    let refused = std::time::Instant::now();
+    until("reads", async || store.get(vec!["a".into()], SOON).await.is_ok() && refused.elapsed() > SOON / 2)
+        .await;
+    assert_eq!(node.providers.outages().len(), 1);
+    run::<()>(&server, "CONFIG SET maxmemory 0").await.unwrap();
+    assert_eq!(store.add("a".into(), 1, SOON).await, Ok(1));
+    assert_eq!(node.providers.outages(), []);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reader_returns_from_a_replica_to_the_primary() {
+    if !is_installed("redis-server") {
+        return;
+    }
+    let (mut primary, node) = (redis("").await, TestNode::new());
+    let stale = redis(&format!("replicaof 127.0.0.1 {}", free_port())).await;
+    let store = node.store(&format!("redis://127.0.0.1:{},127.0.0.1:{}", primary.port, stale.port), None);
+    let read = async || store.get(vec!["a".into()], SOON).await;
+    primary.kill();
+    assert_eq!(read().await, Ok(vec![None]));
+    primary.restart().await;
+    run::<()>(&primary, "SET a 1").await.unwrap();
+    until("the primary's value", async || read().await == Ok(vec![Some(b"1".to_vec())])).await;
+}
+
 async fn sentinel(primary: &str, port: u16) -> Process {
     let own = free_port();
     let config = format!(
@@ -127,6 +163,42 @@ async fn sentinels_lead_to_the_new_primary_when_the_old_one_hangs() {
     assert!(unknown.contains("knows no primary called other"), "{unknown}");
     let direct = error(&format!("redis://127.0.0.1:{}", sentinel.port)).await;
     assert!(direct.contains("write redis+sentinel://"), "{direct}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_promoted_replica_is_found_while_connecting_to_a_primary_that_hangs() {
+    if !is_installed("redis-server") {
+        return;
+    }
+    let (servers, node) = (primary_and_replica().await, TestNode::new());
+    let (store, [primary, replica]) = (node.store(&format!("redis://{}", hosts(&servers)), None), &servers);
+    primary.freeze();
+    let promote = async {
+        until_says(replica, "INFO commandstats", "cmdstat_role").await;
+        run::<()>(replica, "REPLICAOF NO ONE").await.unwrap();
+    };
+    let (read, ()) = tokio::join!(store.get(vec!["a".into()], SOON), promote);
+    assert_eq!(read, Ok(vec![None]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn writes_leave_a_primary_as_soon_as_sentinels_replace_it() {
+    if !is_installed("redis-server") {
+        return;
+    }
+    let ([primary, replica], node) = (primary_and_replica().await, TestNode::new());
+    let sentinel = sentinel("127.0.0.1", primary.port).await;
+    let store = node.store(&format!("redis+sentinel://127.0.0.1:{}/main", sentinel.port), None);
+    assert_eq!(store.add("before".into(), 1, SOON).await, Ok(1));
+    until("a failover", async || run::<()>(&sentinel, "SENTINEL FAILOVER main").await.is_ok()).await;
+    until_says(&replica, "INFO replication", "role:master").await;
+    until("a write at the new primary", async || {
+        assert!(store.add("after".into(), 1, SOON).await.is_ok());
+        run(&replica, "EXISTS after").await.unwrap()
+    })
+    .await;
+    // The old primary would still have accepted writes.
+    assert!(run::<String>(&primary, "INFO replication").await.unwrap().contains("role:master"));
 }
 
 /// Three primaries that announce these addresses.

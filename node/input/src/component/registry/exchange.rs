@@ -2,7 +2,8 @@
 
 use super::innermost;
 use bytes::Bytes;
-use reqwest::{Client, Request, Response};
+use reqwest::header::{AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE, LOCATION};
+use reqwest::{Client, Method, Request, Response};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::time::timeout;
@@ -11,28 +12,74 @@ use tokio::time::timeout;
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 /// The end of an upload may wait in buffers, and the registry then stores it. This allows as many times longer.
 const AFTER_UPLOAD: u32 = 4;
+const REDIRECTS_MAX: usize = 10;
 
 #[derive(Debug, thiserror::Error)]
 pub enum ExchangeError {
     #[error("it was silent for {} s", .0.as_secs())]
     Silent(Duration),
+    #[error("it redirects more than {REDIRECTS_MAX} times")]
+    Redirects,
     #[error("{}", innermost(.0))]
     Failed(#[from] reqwest::Error),
 }
 
 impl ExchangeError {
     pub fn is_timeout(&self) -> bool {
-        !matches!(self, Self::Failed(error) if !error.is_timeout())
+        matches!(self, Self::Silent(_)) || matches!(self, Self::Failed(error) if error.is_timeout())
     }
 
     /// Whether an established connection broke, so that a retry may succeed.
     pub fn is_interruption(&self) -> bool {
-        matches!(self, Self::Failed(error) if !error.is_connect() && !error.is_redirect() && !error.is_builder())
+        matches!(self, Self::Failed(error) if !error.is_connect() && !error.is_builder())
     }
 }
 
-/// Sends a request. `sent` counts the bytes of its body that the connection has taken.
-pub async fn execute(http: &Client, request: Request, sent: &AtomicU64) -> Result<Response, ExchangeError> {
+/// Sends a request, and follows redirects. `sent` counts the bytes of its body that the connection has taken.
+///
+/// The client must not follow them itself: it restores the login when another host redirects to itself.
+pub async fn execute(
+    http: &Client,
+    mut request: Request,
+    sent: &AtomicU64,
+) -> Result<Response, ExchangeError> {
+    for _ in 0..=REDIRECTS_MAX {
+        // A streamed body cannot be sent again.
+        let copy = request.try_clone();
+        let response = execute_once(http, request, sent).await?;
+        match copy.and_then(|copy| redirected(copy, &response)) {
+            Some(next) => request = next,
+            None => return Ok(response),
+        }
+    }
+    Err(ExchangeError::Redirects)
+}
+
+/// The request that follows this response, if it is a redirect. Another origin gets no credentials.
+fn redirected(mut request: Request, response: &Response) -> Option<Request> {
+    let target = request.url().join(response.headers().get(LOCATION)?.to_str().ok()?).ok()?;
+    match response.status().as_u16() {
+        303 if request.method() != Method::HEAD => {
+            (*request.method_mut(), *request.body_mut()) = (Method::GET, None);
+            request.headers_mut().remove(CONTENT_TYPE);
+            request.headers_mut().remove(CONTENT_LENGTH);
+        }
+        301..=303 | 307 | 308 => {}
+        _ => return None,
+    }
+    if target.origin() != request.url().origin() {
+        request.headers_mut().remove(AUTHORIZATION);
+        // A form for a token service holds a refresh token.
+        let is_empty = request.body().and_then(|body| body.as_bytes()).is_none_or(<[u8]>::is_empty);
+        if request.method() == Method::POST && !is_empty {
+            return None;
+        }
+    }
+    *request.url_mut() = target;
+    Some(request)
+}
+
+async fn execute_once(http: &Client, request: Request, sent: &AtomicU64) -> Result<Response, ExchangeError> {
     let mut response = std::pin::pin!(http.execute(request));
     let mut silent_periods = 0;
     loop {

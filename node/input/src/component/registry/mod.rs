@@ -64,6 +64,7 @@ impl Registry {
         let mut http = Client::builder()
             .user_agent(concat!("orbweave/", env!("CARGO_PKG_VERSION")))
             .connect_timeout(CONNECT_TIME_MAX)
+            .redirect(reqwest::redirect::Policy::none())
             // Neither a redirection nor the place where tokens are given may fall back to plain HTTP.
             .https_only(!is_plain);
         if is_local {

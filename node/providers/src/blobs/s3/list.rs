@@ -109,7 +109,10 @@ impl Bucket {
         let answer = format!("{status} {code}");
         let answer = answer.trim_end();
         Err(match status.as_u16() {
-            200 | 404 => ListError::NoBucket(shared.address.bucket_url.clone()),
+            404 if code == "NoSuchBucket" => ListError::NoBucket(shared.address.bucket_url.clone()),
+            200 | 404 => {
+                ListError::Other(format!("{} is not a bucket that can be listed", shared.address.bucket_url))
+            }
             403 if code == "AccessDenied" => ListError::Denied,
             301 | 307 => {
                 ListError::Other(format!("the bucket is at another host or in another region ({answer})"))
@@ -117,7 +120,7 @@ impl Bucket {
             400 | 401 | 403 => ListError::Other(format!(
                 "the server refused it ({answer}): see its login in `secret`, and its `region`"
             )),
-            429 | 500.. => ListError::Transient(format!("the server responds with {answer}")),
+            429 | 500 | 502.. => ListError::Transient(format!("the server responds with {answer}")),
             _ => ListError::Other(format!("the server responds with {answer}")),
         })
     }

@@ -61,8 +61,9 @@ impl Bucket {
     /// One change after another: after an error, the earlier ones have been made.
     pub async fn set(&self, changes: Vec<(String, Option<Vec<u8>>)>) -> Result<(), String> {
         changes.iter().try_for_each(|(key, _)| self.check(key))?;
-        for (key, value) in changes {
-            self.publish(&key, value.map(Bytes::from), None).await?;
+        for (done, (key, value)) in changes.into_iter().enumerate() {
+            let earlier = if done > 0 { "; earlier keys have been written" } else { "" };
+            self.publish(&key, value.map(Bytes::from), None).await.map_err(|error| error + earlier)?;
         }
         Ok(())
     }

@@ -80,6 +80,11 @@ impl Dialer {
             match error.kind() {
                 ConnectErrorKind::AuthorizationViolation if attempts.peek().is_some() => {}
                 ConnectErrorKind::AuthorizationViolation | ConnectErrorKind::Authentication => break,
+                _ if error.to_string().contains("require_tls") => {
+                    return Err(Fault::Unusable(format!(
+                        "{host} does not offer TLS: turn it on, or write nats://"
+                    )));
+                }
                 ConnectErrorKind::Tls => return Err(Fault::Unusable(format!("{host}: {error}"))),
                 ConnectErrorKind::TimedOut => {
                     return Err(Fault::Unavailable(format!("{host} did not answer in time")));
@@ -87,14 +92,18 @@ impl Dialer {
                 _ => return Err(Fault::Unavailable(format!("{host} cannot be reached: {error}"))),
             }
         }
-        Err(Fault::Unusable(format!(
-            "{host} refused the login (Authorization Violation): check the store's `secret`"
-        )))
+        Err(Fault::Unusable(match login {
+            Some(_) => {
+                format!("{host} refused the login (Authorization Violation): check the store's `secret`")
+            }
+            None => format!("{host} requires a login (Authorization Violation): name one in `secret`"),
+        }))
     }
 
     /// With `nats://`, TLS is used if the server requires it.
     fn with_tls(&self, options: ConnectOptions, server: &Server) -> Result<ConnectOptions, Fault> {
-        let options = options.tls_server_name(self.servers.tls_name(server));
+        // A server announces the others before TLS starts.
+        let options = options.tls_server_name(self.servers.listed_tls_name(server));
         match (self.servers.tls.config(), server.scheme.is_tls()) {
             (Ok(config), true) => Ok(options.tls_client_config(config).require_tls(true)),
             (Ok(config), false) => Ok(options.tls_client_config(config).tls_optional()),

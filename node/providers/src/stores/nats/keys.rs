@@ -22,8 +22,8 @@ const OVERLAP: u64 = 1_000;
 
 #[derive(Default)]
 pub(super) struct Lists {
-    /// The last key of each page.
-    cursors: Cursors<String>,
+    /// When its list started, and the last key of each page.
+    cursors: Cursors<(Instant, String)>,
     /// The newest index, and when it was requested. It serves every list that started before.
     names: Option<(Instant, Arc<BTreeSet<String>>)>,
 }
@@ -37,8 +37,9 @@ pub(super) async fn page(
     lists: &Mutex<Lists>,
     from: Option<u64>,
 ) -> Result<KeyPage, String> {
-    let after = from.map(|cursor| lock(lists).cursors.get(cursor)).transpose()?;
-    let known = lock(lists).names.clone().filter(|_| after.is_some());
+    let (started, after) = from.map(|cursor| lock(lists).cursors.get(cursor)).transpose()?.unzip();
+    let started = started.unwrap_or_else(Instant::now);
+    let known = lock(lists).names.clone().filter(|(requested, _)| *requested >= started);
     let (requested, names) = match known {
         Some(known) => known,
         None => (Instant::now(), Arc::new(all_names(bucket).await?)),
@@ -53,7 +54,7 @@ pub(super) async fn page(
         lists.names = last.is_some().then(|| (requested, Arc::clone(&names)));
     }
     let keys = page.into_iter().zip(exist).filter_map(|(key, exists)| exists.then_some(key));
-    Ok((keys.collect(), last.map(|last| lists.cursors.keep(last))))
+    Ok((keys.collect(), last.map(|last| lists.cursors.keep((started, last)))))
 }
 
 async fn all_names(bucket: &Bucket) -> Result<BTreeSet<String>, String> {

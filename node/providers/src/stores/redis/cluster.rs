@@ -2,7 +2,6 @@
 //! address is checked. Its retries are off, because it repeats writes whose response was lost.
 
 use super::node::{Node, fault};
-use crate::login::Login;
 use crate::stores::link::Fault;
 use crate::stores::servers::Servers;
 use orbweave_model::Server;
@@ -22,6 +21,8 @@ use tokio::time::timeout;
 
 /// The client holds back all requests while it connects to a node, which may be dead.
 const NODE_CONNECT_TIMEOUT: Duration = Duration::from_millis(2_500);
+/// While all nodes are down, the client reconnects without a pause. It is dropped after so many failures in a row.
+const FAILED_CONNECTS_MAX: u64 = 32;
 /// A cursor has a slot of the shard in its top 14 bits, and that shard's own cursor below.
 const SHARD_CURSOR_BITS: u32 = 50;
 
@@ -32,9 +33,16 @@ static NEXT_KEY: AtomicU64 = AtomicU64::new(0);
 
 struct Settings {
     servers: Arc<Servers>,
-    login: Option<Login>,
+    /// Since the last successful request.
+    failed_connects: AtomicU64,
     /// Why the last connection to a node failed.
     last_fault: Mutex<Option<Fault>>,
+}
+
+impl Settings {
+    async fn connect(&self, server: &Server) -> Result<Node, Fault> {
+        Node::connect(&self.servers, server, self.servers.login().await?.as_ref(), 0).await
+    }
 }
 
 /// An entry of [`CLUSTERS`].
@@ -62,11 +70,12 @@ impl Connect for Node {
                 return Err((ErrorKind::Client, "the store is closed").into());
             };
             let server = settings.servers.announced_at(host, *port);
-            let connect = Node::connect(&settings.servers, &server, settings.login.as_ref(), 0);
+            let connect = settings.connect(&server);
             let late = |_| Err(Fault::Unavailable(format!("{} did not answer in time", server.authority())));
             timeout(NODE_CONNECT_TIMEOUT, connect).await.unwrap_or_else(late).map_err(|fault| {
                 let error = io::Error::new(io::ErrorKind::ConnectionRefused, fault.reason().to_owned());
                 *lock(&settings.last_fault) = Some(fault);
+                settings.failed_connects.fetch_add(1, Relaxed);
                 error.into()
             })
         })
@@ -122,12 +131,7 @@ pub(super) struct Cluster {
 
 impl Cluster {
     /// `seed` has announced these shards.
-    pub async fn connect(
-        servers: &Arc<Servers>,
-        seed: &Server,
-        shards: &[Shard],
-        login: Option<&Login>,
-    ) -> Result<Self, Fault> {
+    pub async fn connect(servers: &Arc<Servers>, seed: &Server, shards: &[Shard]) -> Result<Self, Fault> {
         // With a forbidden shard, some keys would work and others not.
         for Shard { primary, .. } in shards {
             if let Err(Fault::Unusable(reason)) = servers.addresses(primary).await {
@@ -139,8 +143,11 @@ impl Cluster {
         }
         let primaries = shards.iter().map(|shard| shard.primary.clone());
         servers.remember(primaries.clone().chain(shards.iter().flat_map(|shard| shard.replicas.clone())));
-        let settings =
-            Settings { servers: Arc::clone(servers), login: login.cloned(), last_fault: Mutex::default() };
+        let settings = Settings {
+            servers: Arc::clone(servers),
+            failed_connects: AtomicU64::new(0),
+            last_fault: Mutex::default(),
+        };
         let registration = Registration(NEXT_KEY.fetch_add(1, Relaxed).to_string(), Arc::new(settings));
         lock(&CLUSTERS).insert(registration.0.clone(), Arc::clone(&registration.1));
         let mut initial: Vec<Server> = primaries.filter(|primary| primary != seed).take(2).collect();
@@ -152,10 +159,17 @@ impl Cluster {
         Ok(Self { connection, seed: seed.clone(), registration })
     }
 
+    pub fn is_open(&self) -> bool {
+        self.registration.1.failed_connects.load(Relaxed) < FAILED_CONNECTS_MAX
+    }
+
     pub async fn query<T: FromRedisValue>(&self, command: &Cmd) -> Result<T, Fault> {
         let mut connection = self.connection.clone();
         let error = match command.query_async(&mut connection).await {
-            Ok(response) => return Ok(response),
+            Ok(response) => {
+                self.registration.1.failed_connects.store(0, Relaxed);
+                return Ok(response);
+            }
             Err(error) => error,
         };
         let target = error.redirect_node().filter(|_| error.kind() == ServerErrorKind::Ask.into());
@@ -164,10 +178,11 @@ impl Cluster {
         };
         // The key has moved ahead of its slot. The target may be new to the client, so it gets a connection of
         // its own.
-        let Settings { servers, login, .. } = &*self.registration.1;
+        let settings = &self.registration.1;
         let port = port.parse().map_err(|_| fault(error.clone()))?;
-        let target = servers.announced_at(if host.is_empty() { &self.seed.host } else { host }, port);
-        let node = Node::connect(servers, &target, login.as_ref(), 0).await?;
+        let target =
+            settings.servers.announced_at(if host.is_empty() { &self.seed.host } else { host }, port);
+        let node = settings.connect(&target).await?;
         node.query::<()>(&cmd("ASKING")).await?;
         node.query(command).await
     }

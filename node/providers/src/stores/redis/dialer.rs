@@ -1,25 +1,39 @@
 //! Finds the server to use: the primary among those listed, the one that sentinels name, or a cluster.
-//!
-//! The `redis` crate's Sentinel client is not used, because it logs in at any address that a sentinel announces.
 
 use super::cluster::{self, Cluster};
 use super::node::Node;
+use super::sentinel::Sentinel;
+use crate::connect::Driver;
 use crate::login::Login;
 use crate::stores::link::{Dial, Fault};
 use crate::stores::servers::{Servers, first_success};
 use orbweave_model::Server;
 use redis::{Cmd, FromRedisValue, Value, cmd};
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+use tokio::time::sleep;
+
+/// A replica may be stale, so the primary is looked for again after this.
+const REPLICA_USED_FOR: Duration = Duration::from_secs(5);
 
 pub(super) enum Connection {
-    Single(Node),
+    /// The task, if there is one, ends when another server should be looked for.
+    Single(Node, Option<Driver>),
     Cluster(Cluster),
 }
 
 impl Connection {
+    fn single(node: Node) -> Self {
+        Self::Single(node, None)
+    }
+
+    fn single_until(node: Node, end: impl Future<Output = ()> + Send + 'static) -> Self {
+        Self::Single(node, Some(Driver(tokio::spawn(end).abort_handle())))
+    }
+
     pub async fn query<T: FromRedisValue>(&self, command: &Cmd) -> Result<T, Fault> {
         match self {
-            Self::Single(node) => node.query(command).await,
+            Self::Single(node, _) => node.query(command).await,
             Self::Cluster(cluster) => Box::pin(cluster.query(command)).await,
         }
     }
@@ -40,22 +54,21 @@ impl Dial for Dialer {
         let login = self.servers.login().await?;
         let (login, all) = (login.as_ref(), self.servers.all());
         if let Some(name) = &self.primary {
-            let node = first_success(all, |sentinel| self.primary_by(sentinel, name, login)).await?;
-            return Ok(Connection::Single(node));
+            return first_success(all, |sentinel| self.primary_by(sentinel, name, login)).await;
         }
         // Without a primary, a replica still serves reads.
         let replica = Mutex::new(None);
         let found = first_success(all, |server| self.primary_at(server, login, &replica)).await;
         found.or_else(|fault| {
-            replica.into_inner().unwrap_or_else(PoisonError::into_inner).map(Connection::Single).ok_or(fault)
+            let replica = replica.into_inner().unwrap_or_else(PoisonError::into_inner).ok_or(fault)?;
+            Ok(Connection::single_until(replica, sleep(REPLICA_USED_FOR)))
         })
     }
 
     fn is_open(connection: &Connection) -> bool {
         match connection {
-            Connection::Single(node) => node.is_open(),
-            // The cluster client reconnects by itself.
-            Connection::Cluster(_) => true,
+            Connection::Single(node, task) => node.is_open() && task.iter().all(|task| !task.0.is_finished()),
+            Connection::Cluster(cluster) => cluster.is_open(),
         }
     }
 }
@@ -76,57 +89,43 @@ impl Dialer {
         let node = connect().await?;
         let role = match role_of(&node).await {
             // Some proxies close the connection at a command that they do not know.
-            Err(Fault::Interrupted(_)) => return connect().await.map(Connection::Single),
+            Err(Fault::Interrupted(_)) => return connect().await.map(Connection::single),
             role => role?,
         };
         if role.as_deref() == Some("sentinel") {
             let host = server.authority();
             return Err(Fault::Unusable(format!("{host} is a sentinel: write redis+sentinel://{host}/NAME")));
         }
-        if let Ok(shards) =
-            cluster::shards(node.query(&cluster::slots_command()).await, &self.servers, &server)
-        {
-            drop(node);
-            return Cluster::connect(&self.servers, &server, &shards, login).await.map(Connection::Cluster);
+        match cluster::shards(node.query(&cluster::slots_command()).await, &self.servers, &server) {
+            Ok(shards) => {
+                drop(node);
+                return Cluster::connect(&self.servers, &server, &shards).await.map(Connection::Cluster);
+            }
+            Err(Fault::Rejected(_)) => {}
+            Err(Fault::Interrupted(_)) => return connect().await.map(Connection::single),
+            Err(fault) => return Err(fault),
         }
         if role.as_deref() == Some("slave") {
             replica.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert(node);
             return Err(Fault::Unavailable(format!("{} is a replica", server.authority())));
         }
-        Ok(Connection::Single(node))
+        Ok(Connection::single(node))
     }
 
     /// A connection to the primary that this sentinel names.
-    async fn primary_by(&self, sentinel: Server, name: &str, login: Option<&Login>) -> Result<Node, Fault> {
-        let lookup = async |login| {
-            let node = Node::connect(&self.servers, &sentinel, login, 0).await?;
-            node.query::<Option<(String, u16)>>(cmd("SENTINEL").arg("GET-MASTER-ADDR-BY-NAME").arg(name))
-                .await
-        };
-        // Sentinels often have no password, although the servers have one.
-        let found = match lookup(None).await {
-            Err(Fault::Unusable(_) | Fault::Rejected(_)) if login.is_some() => lookup(login).await,
-            found => found,
-        };
-        let at = sentinel.authority();
-        let (host, port) = match found {
-            Ok(Some(address)) => address,
-            Ok(None) => {
-                return Err(Fault::Unusable(format!("the sentinel {at} knows no primary called {name}")));
-            }
-            Err(Fault::Rejected(reason)) => {
-                return Err(Fault::Unusable(format!("{at} is no sentinel: {reason}")));
-            }
-            Err(Fault::Interrupted(reason)) => return Err(Fault::Unavailable(reason)),
-            Err(fault) => return Err(fault),
-        };
+    async fn primary_by(&self, at: Server, name: &str, login: Option<&Login>) -> Result<Connection, Fault> {
+        let (sentinel, (host, port)) = Sentinel::connect(&self.servers, &at, name, login).await?;
         let primary = self.servers.announced_at(&host, port);
         let node = Node::connect(&self.servers, &primary, login, self.database).await?;
         match role_of(&node).await {
-            Ok(role) if role.as_deref() != Some("slave") => Ok(node),
+            Ok(role) if role.as_deref() != Some("slave") => {
+                let failover = sentinel.failover(Arc::clone(&self.servers), login.cloned(), (host, port));
+                Ok(Connection::single_until(node, failover))
+            }
             Err(Fault::Unusable(reason)) => Err(Fault::Unusable(reason)),
             _ => Err(Fault::Unavailable(format!(
-                "the sentinel {at} names a server that is not the primary yet"
+                "the sentinel {} names a server that is not the primary yet",
+                at.authority()
             ))),
         }
     }

@@ -29,8 +29,8 @@ pub(super) struct Node {
 }
 
 struct State {
-    /// The server has become a replica. Another connection may lead to the primary.
-    is_demoted: AtomicBool,
+    /// The server has become a replica, or is part of a cluster. Another connection may lead to the right one.
+    is_wrong_server: AtomicBool,
     too_long: Arc<AtomicBool>,
     driver: Driver,
 }
@@ -61,6 +61,7 @@ impl Node {
             password = passwords.next();
             match opened {
                 Ok(node) => return Ok(node),
+                Err(error) if error.kind() == ErrorKind::Parse => return Err(not_redis(server)),
                 Err(error) if error.kind() != ErrorKind::AuthenticationFailed => {
                     return Err(Fault::Unavailable(format!("{}: {error}", server.authority())));
                 }
@@ -68,7 +69,8 @@ impl Node {
                 Err(_) => {
                     let server = server.authority();
                     return Err(Fault::Unusable(format!(
-                        "{server} refused the login: check the store's `secret`"
+                        "{server} refused the login: check the store's `secret`, or write redis+sentinel:// if it \
+                         is a sentinel"
                     )));
                 }
             }
@@ -89,13 +91,16 @@ impl Node {
             let _place = place;
             driver.await;
         });
-        let state =
-            State { is_demoted: AtomicBool::new(false), too_long, driver: Driver(driver.abort_handle()) };
+        let state = State {
+            is_wrong_server: AtomicBool::new(false),
+            too_long,
+            driver: Driver(driver.abort_handle()),
+        };
         Ok(Self { connection, state: Arc::new(state) })
     }
 
     pub fn is_open(&self) -> bool {
-        !self.state.driver.0.is_finished() && !self.state.is_demoted.load(Relaxed)
+        !self.state.driver.0.is_finished() && !self.state.is_wrong_server.load(Relaxed)
     }
 
     pub async fn query<T: FromRedisValue>(&self, command: &Cmd) -> Result<T, Fault> {
@@ -143,8 +148,8 @@ impl Node {
     }
 
     fn fault(&self, error: RedisError) -> Fault {
-        if is_read_only(&error) {
-            self.state.is_demoted.store(true, Relaxed);
+        if is_read_only(&error) || error.redirect_node().is_some() {
+            self.state.is_wrong_server.store(true, Relaxed);
         }
         fault(self.explained(error))
     }
@@ -185,6 +190,10 @@ impl ConnectionLike for Node {
     }
 }
 
+fn not_redis(server: &Server) -> Fault {
+    Fault::Unusable(format!("{} does not speak the Redis protocol: check the port", server.authority()))
+}
+
 /// The errors that the server sent, as it wrote them. A transaction may have several.
 fn server_errors(error: &RedisError) -> Vec<String> {
     let all = error.clone().into_server_errors().unwrap_or_default();
@@ -213,7 +222,7 @@ pub(super) fn fault(error: RedisError) -> Fault {
         ErrorKind::Server(_) | ErrorKind::Extension | ErrorKind::UnexpectedReturnType => {
             Fault::Rejected(reason)
         }
-        ErrorKind::Client => Fault::Rejected(error.detail().map_or(reason, str::to_owned)),
+        ErrorKind::Client => Fault::Aborted(error.detail().map_or(reason, str::to_owned)),
         ErrorKind::Io if reason == NOT_SENT => Fault::Unavailable(reason),
         _ => Fault::Interrupted(format!("the connection broke: {reason}")),
     }

@@ -1,0 +1,81 @@
+//! Asks sentinels for the primary.
+//!
+//! The `redis` crate's Sentinel client is not used, because it logs in at any address that a sentinel announces.
+
+use super::node::Node;
+use crate::login::Login;
+use crate::stores::link::Fault;
+use crate::stores::servers::{Servers, first_success};
+use orbweave_model::Server;
+use redis::cmd;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+/// After a planned failover the old primary accepts writes for ten seconds, and then discards them. Only the
+/// sentinels know better, so they are asked so often.
+const POLL_EVERY: Duration = Duration::from_millis(100);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
+const RECONNECT_AFTER: Duration = Duration::from_secs(1);
+
+/// A host and a port, as a sentinel writes them.
+type Primary = (String, u16);
+
+/// A connection to one sentinel.
+pub(super) struct Sentinel {
+    node: Node,
+    /// Its name for the primary.
+    name: String,
+}
+
+impl Sentinel {
+    pub async fn connect(
+        servers: &Servers,
+        server: &Server,
+        name: &str,
+        login: Option<&Login>,
+    ) -> Result<(Self, Primary), Fault> {
+        let lookup = async |login| {
+            let sentinel =
+                Self { node: Node::connect(servers, server, login, 0).await?, name: name.to_owned() };
+            sentinel.primary().await.map(|primary| (sentinel, primary))
+        };
+        // Sentinels often have no password, although the servers have one.
+        let found = match lookup(None).await {
+            Err(Fault::Unusable(_) | Fault::Rejected(_)) if login.is_some() => lookup(login).await,
+            found => found,
+        };
+        let at = server.authority();
+        match found {
+            Ok((sentinel, Some(primary))) => Ok((sentinel, primary)),
+            Ok((_, None)) => {
+                Err(Fault::Unusable(format!("the sentinel {at} knows no primary called {name}")))
+            }
+            Err(Fault::Rejected(reason)) => Err(Fault::Unusable(format!("{at} is no sentinel: {reason}"))),
+            Err(Fault::Interrupted(reason)) => Err(Fault::Unavailable(reason)),
+            Err(fault) => Err(fault),
+        }
+    }
+
+    async fn primary(&self) -> Result<Option<Primary>, Fault> {
+        self.node.query(cmd("SENTINEL").arg("GET-MASTER-ADDR-BY-NAME").arg(&self.name)).await
+    }
+
+    /// Waits until the sentinels name another primary. While none responds, the current one stays.
+    pub async fn failover(mut self, servers: Arc<Servers>, login: Option<Login>, current: Primary) {
+        loop {
+            sleep(POLL_EVERY).await;
+            match timeout(RESPONSE_TIMEOUT, self.primary()).await {
+                Ok(Ok(Some(primary))) if primary != current => return,
+                Ok(Ok(Some(_))) => continue,
+                _ => {}
+            }
+            let (servers, name, login) = (&*servers, &self.name, login.as_ref());
+            let connect = |server| async move { Self::connect(servers, &server, name, login).await };
+            match timeout(crate::limit::STORE_CONNECT, first_success(servers.all(), connect)).await {
+                Ok(Ok((sentinel, _))) => self = sentinel,
+                _ => sleep(RECONNECT_AFTER).await,
+            }
+        }
+    }
+}
