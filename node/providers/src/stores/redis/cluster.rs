@@ -116,7 +116,7 @@ pub(super) fn shards(
     };
     let shards: Option<Vec<Shard>> = response?.into_iter().map(shard).collect();
     let mut shards =
-        shards.ok_or_else(|| Fault::Unusable("the cluster's list of slots is malformed".into()))?;
+        shards.ok_or_else(|| Fault::Rejected("the cluster's list of slots is malformed".into()))?;
     shards.sort_by_key(|shard| shard.first_slot);
     let mut seen = std::collections::BTreeSet::new();
     shards.retain(|shard| seen.insert(shard.primary.authority()));
