@@ -87,14 +87,17 @@ impl Shared {
 
     async fn get(&self, keys: &[String], deadline: Instant) -> Result<Vec<Option<Vec<u8>>>, String> {
         let terms = (Access::Read, deadline);
-        // `MGET` treats a key of another type as missing, and `GET` fails.
-        let mut all = cmd("MGET");
-        let all = &*all.arg(keys);
         let together = |connection: Arc<Connection>| async move {
-            match *connection {
-                Connection::Cluster(_) if keys.len() > 1 => Ok(None),
-                _ => connection.query(all).await.map(Some),
+            // `GET` is faster, but fails for a key of another type, which `MGET` treats as missing.
+            if let [key] = keys {
+                match connection.query(cmd("GET").arg(key)).await {
+                    Err(Fault::Rejected(_)) => {}
+                    value => return value.map(|value| Some(vec![value])),
+                }
+            } else if matches!(*connection, Connection::Cluster(_)) {
+                return Ok(None);
             }
+            Box::pin(connection.query(cmd("MGET").arg(keys))).await.map(Some)
         };
         match self.link.request(terms, together).await? {
             Some(values) => Ok(values),

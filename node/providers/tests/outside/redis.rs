@@ -217,7 +217,7 @@ async fn a_connection_that_nobody_uses_makes_room_for_another_workload() {
         while let Ok((mut stream, _)) = listener.accept().await {
             tokio::spawn(async move {
                 while stream.read(&mut [0; 1_024]).await.is_ok_and(|len| len > 0) {
-                    stream.write_all(b"*1\r\n$-1\r\n").await.unwrap();
+                    stream.write_all(b"$-1\r\n").await.unwrap();
                 }
             });
         }
