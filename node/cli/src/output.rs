@@ -1,4 +1,4 @@
-//! How results look: tables and colours for people on a terminal, JSON for programs.
+//! Output formatting: tables and colours for terminals, and JSON for scripts.
 
 use super::failure::Failure;
 use comfy_table::presets::NOTHING;
@@ -11,21 +11,21 @@ use std::io::{self, IsTerminal, Write};
 
 pub use orbweave_input::words::{age, bytes, moment, note, now_ms, round_trip, time_of_day};
 
-/// The form of what is printed.
+/// The output format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum Format {
-    /// For people
+    /// Human-readable text
     Text,
-    /// For programs
+    /// Machine-readable JSON
     Json,
 }
 
-/// Prints to standard output. A reader that left is no error.
+/// Prints text to standard output. A closed pipe returns `Failure::reader_left`, which is not reported as an error.
 pub fn say(text: &str) -> Result<(), Failure> {
     say_bytes(text.as_bytes())
 }
 
-/// The same for what a program wrote, which need not be text.
+/// Prints raw bytes to standard output, such as a guest's output. Handles errors like [`say`].
 pub fn say_bytes(bytes: &[u8]) -> Result<(), Failure> {
     let mut out = io::stdout().lock();
     match out.write_all(bytes).and_then(|()| out.flush()) {
@@ -34,7 +34,7 @@ pub fn say_bytes(bytes: &[u8]) -> Result<(), Failure> {
     }
 }
 
-/// Prints a value as JSON, over several lines.
+/// Prints a value as indented JSON.
 pub fn say_json(value: &impl Serialize) -> Result<(), Failure> {
     let text = serde_json::to_string_pretty(value).map_err(Failure::new)?;
     say(&format!("{text}\n"))
@@ -46,23 +46,23 @@ pub fn say_json_line(value: &impl Serialize) -> Result<(), Failure> {
     say(&format!("{text}\n"))
 }
 
-/// Prints for people what may go wrong later.
+/// Prints a warning to standard error.
 pub fn warn(text: &str) {
     note(&format!("{} {text}", paint(colour_on_stderr(), Paint::Yellow, "warning:")));
 }
 
-/// Colours that are used.
+/// The colours used in terminal output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Paint {
-    /// Done, alive, running.
+    /// Succeeded, alive or running.
     Green,
-    /// Under way, in doubt.
+    /// In progress or uncertain.
     Yellow,
-    /// Failed, down.
+    /// Failed or down.
     Red,
-    /// What to do.
+    /// A suggested action.
     Cyan,
-    /// Beside the point.
+    /// Secondary information.
     Dim,
 }
 
@@ -71,17 +71,17 @@ fn colours_wanted() -> bool {
     !refused && std::env::var_os("TERM").is_none_or(|term| term != "dumb")
 }
 
-/// Whether standard output takes colours.
+/// Whether to use colour on standard output.
 pub fn colour_on_stdout() -> bool {
     io::stdout().is_terminal() && colours_wanted()
 }
 
-/// Whether standard error takes colours.
+/// Whether to use colour on standard error.
 pub fn colour_on_stderr() -> bool {
     io::stderr().is_terminal() && colours_wanted()
 }
 
-/// The text in a colour, where colours are taken.
+/// Returns the text in the colour `paint`, or unchanged if `colour` is false.
 pub fn paint(colour: bool, paint: Paint, text: &str) -> String {
     match paint {
         _ if !colour => text.to_owned(),
@@ -93,7 +93,7 @@ pub fn paint(colour: bool, paint: Paint, text: &str) -> String {
     }
 }
 
-/// The colour of a phase.
+/// The colour of a replica's phase.
 pub fn phase_paint(phase: Phase) -> Paint {
     match phase {
         Phase::Running => Paint::Green,
@@ -122,7 +122,7 @@ pub fn zone_paint(state: ZoneState) -> Paint {
     }
 }
 
-/// A cell of a table, in a colour where there is one.
+/// Creates a table cell. The colour applies only if standard output uses colour.
 pub fn cell(text: impl Into<String>, paint: Option<Paint>) -> Cell {
     let cell = Cell::new(text.into());
     match paint.filter(|_| colour_on_stdout()) {
@@ -135,7 +135,7 @@ pub fn cell(text: impl Into<String>, paint: Option<Paint>) -> Cell {
     }
 }
 
-/// A table without lines, as wide as what is in it.
+/// Formats a borderless table whose columns fit their contents.
 pub fn table(header: &[&str], rows: Vec<Vec<Cell>>) -> String {
     let mut table = Table::new();
     table.load_style(NOTHING).set_header(header.iter().copied().map(Cell::new).collect::<Vec<_>>());
@@ -160,7 +160,7 @@ pub fn table(header: &[&str], rows: Vec<Vec<Cell>>) -> String {
     text
 }
 
-/// A line that shows what is waited for, and for how long; nothing off a terminal.
+/// Creates a spinner with a message and the elapsed time. It is hidden unless standard error is a terminal.
 pub fn spinner() -> ProgressBar {
     let bar = ProgressBar::new_spinner();
     if let Ok(style) = ProgressStyle::with_template("{spinner} {msg} ({elapsed})") {

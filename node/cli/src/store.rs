@@ -1,4 +1,4 @@
-//! `orbweave store`: its subcommands.
+//! The subcommands of `orbweave store`.
 
 use super::failure::Failure;
 use super::store_data::{self, DataCommand};
@@ -10,12 +10,12 @@ use orbweave_host::state_dir::StateDir;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum StoreCommand {
-    /// List the stores and containers with their size, copies and health
+    /// List stores and containers with their size, number of copies and health
     #[command(alias = "list")]
     Ls(ListArgs),
     #[command(flatten)]
     Data(DataCommand),
-    /// Rebuild a store, or exclusive work, from one surviving copy after its quorum is lost for good
+    /// Recover a store or exclusive workload from one surviving copy after a permanent loss of quorum
     Recover(RecoverArgs),
 }
 

@@ -18,27 +18,27 @@ use std::path::{Path, PathBuf};
 /// The commands that read and write the contents of stores.
 #[derive(Debug, Clone, Subcommand)]
 pub enum DataCommand {
-    /// List the keys of a store, or the objects of a container
+    /// List the keys in a store or the objects in a container
     #[command(
         after_help = "Examples:\n  orbweave store keys shop\n  orbweave store keys shop/carts --prefix user:"
     )]
     Keys(KeysArgs),
-    /// Print a value or an object
+    /// Print the value of a key or the contents of an object
     #[command(
         after_help = "Examples:\n  orbweave store get shop/carts user:7\n  orbweave store get shop/images logo.png > logo.png"
     )]
     Get(GetArgs),
-    /// Back up stores and containers to a file, while they serve
+    /// Back up stores and containers to a file while they stay online
     ///
-    /// Each value and object is one that its key had at some time during the export. The file is not a snapshot
-    /// across keys: stop the writers first if keys must be consistent with each other.
+    /// Each exported value or object was current at some point during the export. The file is not a point-in-time
+    /// snapshot: stop all writers first if keys must be consistent with each other.
     #[command(
         after_help = "Examples:\n  orbweave store export shop shop.backup\n  orbweave store export shop/images - | gzip > images.backup.gz"
     )]
     Export(ExportArgs),
     /// Restore a backup into a deployed workload, in this mesh or another
     ///
-    /// The whole file is verified before anything is changed. TTLs start again.
+    /// The whole file is verified before any data is changed. TTLs restart at the time of the import.
     #[command(
         after_help = "Examples:\n  orbweave store import shop shop.backup\n  orbweave store import shop/carts shop.backup --replace"
     )]
@@ -48,9 +48,9 @@ pub enum DataCommand {
 /// Selects one store.
 #[derive(Debug, Clone, Args)]
 pub struct OneStore {
-    /// WORKLOAD/STORE, WORKLOAD if it has only one, or shared:NAME
+    /// Store or container: WORKLOAD/STORE, WORKLOAD if the workload has only one, or shared:NAME
     name: StoreName,
-    /// Select the container, if a key-value store has the same name
+    /// Select the container when a key-value store has the same name
     #[arg(long)]
     container: bool,
 }
@@ -72,18 +72,18 @@ pub struct KeysArgs {
 pub struct GetArgs {
     #[command(flatten)]
     store: OneStore,
-    /// The key, or the name of the object
+    /// Key or object name
     key: String,
 }
 
 /// The arguments of `store export`.
 #[derive(Debug, Clone, Args)]
 pub struct ExportArgs {
-    /// WORKLOAD for all its stores and containers, WORKLOAD/STORE for one, or shared:NAME
+    /// Data to export: WORKLOAD for all its stores and containers, WORKLOAD/STORE for one, or shared:NAME
     name: StoreName,
-    /// The file to write, or - for standard output
+    /// Backup file to write, or '-' for standard output
     file: PathBuf,
-    /// Omit objects that no node can provide, with a warning for each
+    /// Skip objects that cannot be read from any node, with a warning for each
     #[arg(long)]
     skip_unreadable: bool,
     #[command(flatten)]
@@ -93,18 +93,18 @@ pub struct ExportArgs {
 /// The arguments of `store import`.
 #[derive(Debug, Clone, Args)]
 pub struct ImportArgs {
-    /// WORKLOAD for everything in the file, WORKLOAD/STORE for one store, or shared:NAME
+    /// Destination: WORKLOAD for everything in the file, WORKLOAD/STORE for one store, or shared:NAME
     name: StoreName,
-    /// The file to read, or - for standard input
+    /// Backup file to read, or '-' for standard input
     file: PathBuf,
-    /// Import into stores that are not empty, and delete their keys that are not in the file
+    /// Allow importing into non-empty stores, and delete keys that are not in the backup
     #[arg(long)]
     replace: bool,
     #[command(flatten)]
     output: OutputArg,
 }
 
-/// Runs a command.
+/// Runs `store keys`, `get`, `export` or `import`.
 pub async fn run(client: &Client, _dir: &StateDir, command: DataCommand) -> Result<(), Failure> {
     match command {
         DataCommand::Keys(args) => keys(client, args).await,
@@ -150,7 +150,7 @@ async fn keys(client: &Client, args: KeysArgs) -> Result<(), Failure> {
     }
 }
 
-/// A cursor shortly before the keys with a prefix.
+/// Returns a pagination cursor that sorts just before the keys that start with `prefix`.
 fn cursor_before(prefix: &str) -> Option<String> {
     let mut cursor = prefix.to_owned();
     let last = cursor.pop()?;
@@ -158,7 +158,7 @@ fn cursor_before(prefix: &str) -> Option<String> {
     Some(cursor)
 }
 
-/// Guests choose keys, so control characters are escaped.
+/// Escapes control characters, because keys come from untrusted guests.
 fn printable(key: &str) -> String {
     if key.contains(char::is_control) { key.escape_debug().to_string() } else { key.to_owned() }
 }
@@ -181,7 +181,7 @@ fn is_standard_stream(file: &Path) -> bool {
     file == Path::new("-")
 }
 
-/// A progress bar on standard error, if that is a terminal.
+/// Creates a progress bar on standard error. It is hidden unless that is a terminal.
 fn progress(step: &'static str, bytes: u64) -> ProgressBar {
     let bar = ProgressBar::new(bytes).with_prefix(step).with_finish(ProgressFinish::AndClear);
     let template = "{prefix} {bar:30} {bytes}/{total_bytes} {msg} ({elapsed}, {eta} left)";
@@ -192,14 +192,14 @@ fn progress(step: &'static str, bytes: u64) -> ProgressBar {
     bar
 }
 
-/// The amount that was exported from one store, or imported into it.
+/// The amount of data exported from or imported into one store.
 #[derive(Serialize)]
 struct Transferred {
     store: String,
     container: bool,
     keys: u64,
     bytes: u64,
-    /// Objects that `--skip-unreadable` omitted.
+    /// The number of objects that `--skip-unreadable` skipped.
     #[serde(skip_serializing_if = "Option::is_none")]
     skipped: Option<u64>,
 }

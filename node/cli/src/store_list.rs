@@ -15,12 +15,12 @@ use orbweave_model::WorkloadName;
 /// `store ls`
 #[derive(Debug, clap::Args)]
 pub struct ListArgs {
-    /// How to list
+    /// Output format
     #[command(flatten)]
     pub output: OutputArg,
 }
 
-/// Lists every store and container, the kept data of deleted workloads, and exclusive work.
+/// Lists all stores and containers, data retained from deleted workloads, and exclusive workloads.
 pub async fn run(client: &Client, args: ListArgs) -> Result<(), Failure> {
     let mut groups: Vec<GroupView> = match client.get("/v1/stores").await {
         Err(ClientError::Refused(error)) if error.status == http::StatusCode::NOT_FOUND => {
@@ -45,7 +45,7 @@ pub async fn run(client: &Client, args: ListArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-/// One row for each store. A group without stores still has voters, and gets a row.
+/// Returns one row per store. A group without stores still has voters, so it gets one row.
 fn rows(group: &GroupView) -> Vec<Vec<Cell>> {
     let voter = |voter: &VoterView| match voter.state {
         VoterState::Ready if !voter.drained => voter.name.clone(),
@@ -76,7 +76,7 @@ fn rows(group: &GroupView) -> Vec<Vec<Cell>> {
     if group.stores.is_empty() { vec![row(None)] } else { group.stores.iter().map(Some).map(row).collect() }
 }
 
-/// Store, kind, keys, size and fill.
+/// Returns the STORE, KIND, KEYS, SIZE and FILL cells of a row.
 fn usage_cells(group: &GroupView, store: Option<&UsageView>) -> [Cell; 5] {
     let kind = match store {
         _ if group.kind == GroupKind::Exclusive => "exclusive",
@@ -101,7 +101,7 @@ fn usage_cells(group: &GroupView, store: Option<&UsageView>) -> [Cell; 5] {
     ]
 }
 
-/// The colour of a health.
+/// The colour of a health status.
 pub fn paint(health: Health) -> Paint {
     match health {
         Health::Healthy => Paint::Green,
@@ -115,7 +115,8 @@ fn problem_text(finding: &Finding) -> String {
     format!("{}{}", printable(&finding.what), fix.unwrap_or_default())
 }
 
-/// Prints the problems of these groups to standard error. A single copy on a small mesh shows in tables only.
+/// Prints the problems of these groups to standard error. A single copy in a small mesh causes no warning, and appears
+/// only in tables.
 pub fn warn(groups: &[GroupView]) {
     let found = orbweave_host::doctor::sorted(stores::findings(groups));
     for finding in found.iter().filter(|finding| super::doctor::fails(finding)) {
@@ -128,7 +129,7 @@ pub fn belongs_to(group: &GroupView, workload: &WorkloadName) -> bool {
     group.workload == *workload || group.users.contains(workload)
 }
 
-/// The voters, stores and problems of one group, for `describe`.
+/// Formats the voters, stores and problems of one group for `describe`.
 pub fn details(group: &GroupView) -> String {
     let mut text = format!("{}\n", group.summary());
     if !group.users.is_empty() {
@@ -157,7 +158,7 @@ pub fn details(group: &GroupView) -> String {
     text
 }
 
-/// The lines of `status`: counts by health, then the groups that need attention, the worst first.
+/// Formats the storage section of `status`: counts by health, then the groups that need attention, worst first.
 pub fn status_lines(groups: &[GroupView]) -> String {
     const LISTED_MAX: usize = 5;
     if groups.is_empty() {
@@ -178,7 +179,7 @@ pub fn status_lines(groups: &[GroupView]) -> String {
     text
 }
 
-/// A group's state in a few words.
+/// Formats a short summary of a group's state.
 pub fn state(group: &GroupView) -> String {
     let health = match group.health {
         Health::Healthy => group.health.to_string(),

@@ -1,4 +1,4 @@
-//! `store recover`: restarts the voters from one surviving copy.
+//! `store recover`: rebuilds a voter set that has lost its quorum from one surviving copy.
 
 use super::cordon::nodes_of_all_zones;
 use super::deploy::{options_of, spec_of, submit_with};
@@ -27,19 +27,19 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Args)]
 pub(crate) struct RecoverArgs {
-    /// The workload, or shared:NAME[.NAMESPACE]
+    /// Workload name, or shared:NAME[.NAMESPACE] for a shared store
     #[arg(value_parser = SharedName::parse_owner)]
     name: WorkloadName,
-    /// The voter whose copy to use, by name or by the start of its id [default: the only one that is ready]
+    /// Name or ID prefix of the voter whose copy to use [default: the only ready voter]
     #[arg(long, value_name = "NODE")]
     from: Option<String>,
-    /// Do not ask for confirmation
+    /// Skip the confirmation prompt
     #[arg(long)]
     yes: bool,
-    /// How long to wait until it serves
+    /// Maximum time to wait for the store or workload to become available
     #[arg(long, value_name = "TIME", default_value = "10m", value_parser = Span::of_call)]
     timeout: Span,
-    /// The operator's key [default: operator.key of the state directory]
+    /// Operator key file [default: operator.key in the state directory]
     #[arg(long, value_name = "FILE")]
     operator_key: Option<PathBuf>,
 }
@@ -53,7 +53,7 @@ pub(crate) async fn run(client: &Client, dir: &StateDir, args: RecoverArgs) -> R
     output::warn(&warning(&group, survivor));
     if !args.yes {
         confirm(&group.name)?;
-        // The voters may have come back while the question was open.
+        // The voters may have returned while the prompt was waiting for input.
         if without_quorum(client, name).await?.set != group.set {
             return Err(Failure::new("the voters have changed meanwhile").fix("run the command again"));
         }
@@ -95,7 +95,8 @@ async fn without_quorum(client: &Client, name: &WorkloadName) -> Result<GroupVie
     Ok(group)
 }
 
-/// The live nodes that an unfinished change of voters removes. Once a change is complete, they delete their copies.
+/// Returns the live nodes that an unfinished voter change is removing. They keep their copies until the change
+/// completes.
 async fn live_previous_voters(client: &Client, group: &GroupView) -> Result<Vec<VoterView>, Failure> {
     let exclusive = spec_of(client, &group.workload).await?.and_then(|spec| spec.exclusive);
     let stores = options_of(client, &group.workload).await?.stores;
@@ -112,7 +113,7 @@ async fn live_previous_voters(client: &Client, group: &GroupView) -> Result<Vec<
     Ok(previous)
 }
 
-/// A ready voter, or if there is none, a previous voter that `from` names.
+/// Selects the voter to recover from: a ready voter or, if there is none, the previous voter that `from` names.
 fn survivor<'a>(
     group: &'a GroupView,
     previous: &'a [VoterView],

@@ -1,4 +1,4 @@
-//! What compiling components may take on a node, and where the result is kept.
+//! Flags for compilation limits and the cache of compiled components.
 
 use super::super::settings::Settings;
 use clap::Args;
@@ -10,36 +10,36 @@ use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
-/// The least processor time: the kernel counts whole seconds.
+/// The minimum CPU time. The kernel enforces the limit in whole seconds.
 const TIME_MIN: Duration = Duration::from_secs(1);
 const TIME_MAX: Duration = Duration::from_secs(24 * 3_600);
-/// The least memory: with less the compiler itself does not start.
+/// The minimum memory. The compiler cannot start with less.
 const MEMORY_BYTES_MIN: u64 = 64 << 20;
 const MEMORY_BYTES_MAX: u64 = 1 << 40;
 
-/// Of `up` and `join`.
+/// The compilation flags of `up` and `join`.
 #[derive(Debug, Clone, PartialEq, Args)]
 pub struct CompileArgs {
-    /// Processor time, of all cores together, that compiling one component may take [default: 5m]
+    /// CPU time limit for compiling one component, summed over all cores [default: 5m]
     #[arg(long, value_name = "TIME")]
     pub compile_time: Option<CompileTime>,
-    /// Memory that compiling one component may take [default: 2Gi]
+    /// Memory limit for compiling one component [default: 2Gi]
     #[arg(long, value_name = "MEMORY")]
     pub compile_memory: Option<CompileMemory>,
-    /// Where compiled components are kept, for all nodes of this user that name the same directory
-    /// [default: $XDG_CACHE_HOME/orbweave/compiled or ~/.cache/orbweave/compiled; of root /var/cache/orbweave/compiled]
+    /// Cache directory for compiled components; nodes of the same user can share it [default:
+    /// $XDG_CACHE_HOME/orbweave/compiled or ~/.cache/orbweave/compiled; for root, /var/cache/orbweave/compiled]
     #[arg(long, value_name = "DIR")]
     pub cache: Option<PathBuf>,
 }
 
 impl CompileArgs {
-    /// The same as text, for the process in the background.
+    /// Converts the flags back to arguments for the background process.
     pub fn to_args(&self) -> impl Iterator<Item = OsString> {
         let time = self.compile_time.map(|time| format!("--compile-time={time}").into());
         let memory = self.compile_memory.map(|memory| format!("--compile-memory={memory}").into());
         let cache = self.cache.as_ref().map(|dir| {
             let mut arg = OsString::from("--cache=");
-            // That process has another working directory.
+            // The background process has a different working directory.
             arg.push(std::path::absolute(dir).unwrap_or_else(|_| dir.clone()));
             arg
         });
@@ -48,7 +48,7 @@ impl CompileArgs {
 }
 
 impl Settings {
-    /// What was told of compiling, and the defaults for the rest.
+    /// Returns the configured compilation options, with defaults for those that are not set.
     pub fn compile_options(&self) -> CompileOptions {
         let mut options = CompileOptions::default();
         options.time = self.compile_time.map_or(options.time, |time| time.0.0);
@@ -58,7 +58,7 @@ impl Settings {
     }
 }
 
-/// Processor time for one component.
+/// The CPU time limit for compiling one component.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CompileTime(pub Span);
 
@@ -76,7 +76,7 @@ impl fmt::Display for CompileTime {
     }
 }
 
-/// Memory for one component.
+/// The memory limit for compiling one component.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CompileMemory(pub Memory);
 

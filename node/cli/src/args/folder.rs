@@ -1,4 +1,4 @@
-//! Folders and files of this machine under the names that guests have for them.
+//! Arguments that map local directories and files to the names that guests use.
 
 use orbweave_input::manifest::is_folder_name;
 use orbweave_model::uses::is_guest_path;
@@ -6,17 +6,17 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
-/// `NAME=PATH`: a folder of this machine, and what manifests call it.
+/// `NAME=PATH`: a local directory and its name in manifests.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FolderArg {
-    /// Its name in manifests.
+    /// The name that manifests use.
     pub name: String,
-    /// Where it is.
+    /// The path on this machine.
     pub path: PathBuf,
 }
 
 impl FolderArg {
-    /// The same with another path.
+    /// Returns a copy with the path transformed by `path`.
     #[must_use]
     pub fn at(&self, path: impl FnOnce(&Path) -> PathBuf) -> Self {
         Self { name: self.name.clone(), path: path(&self.path) }
@@ -44,12 +44,12 @@ impl fmt::Display for FolderArg {
     }
 }
 
-/// `PATH=FILE`: where guests find a folder or a file, and where it is on this machine.
+/// `PATH=FILE`: a guest path, and the local file or directory that appears there.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AssetArg {
-    /// The path that guests know.
+    /// The path in the guest's file system.
     pub path: String,
-    /// Where it is.
+    /// The path on this machine.
     pub from: PathBuf,
 }
 

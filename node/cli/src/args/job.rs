@@ -1,4 +1,4 @@
-//! What can be said of jobs.
+//! Arguments of the `job` subcommands.
 
 use super::{OutputArg, RegistryArgs};
 use clap::{Args, Subcommand};
@@ -12,95 +12,98 @@ use std::path::PathBuf;
 /// `job`
 #[derive(Debug, Subcommand)]
 pub enum JobCommand {
-    /// Run a component to its end, once or for each of many inputs, and print what it wrote
+    /// Run a component to completion, once or once per input, and print its output
     Run(Box<JobRunArgs>),
-    /// List the jobs
+    /// List jobs
     Ls(super::ListArgs),
-    /// Tell how a job is, and where its tasks ran
+    /// Show a job's status and the nodes that ran its tasks
     Get(JobGetArgs),
-    /// Print what the tasks of a job wrote, in their order
+    /// Print the output of a job's tasks, in task order
     Logs(JobLogsArgs),
-    /// Call a job off: what has not run will not
+    /// Cancel a job's remaining tasks
     Cancel(JobCancelArgs),
 }
 
 /// `job run`
 #[derive(Debug, Args)]
 pub struct JobRunArgs {
-    /// The program: a `.wasm` file, or an image in a registry such as registry.example/team/app:1.2
+    /// Program to run: a `.wasm` file, or a registry image such as registry.example/team/app:1.2
     #[arg(required_unless_present_any = ["file", "input"])]
     pub component: Option<PathBuf>,
-    /// The program's arguments, the same for every task
+    /// Arguments passed to every task
     #[arg(last = true, value_name = "ARGS")]
     pub args: Vec<String>,
-    /// Run the jobs of this manifest (`kind: Jobs`) instead, which says all that the options here say
+    /// Run the jobs in a manifest (`kind: Jobs`) instead of describing a job with flags
     #[arg(short, long, value_name = "FILE", conflicts_with_all = ["component", "args", "input", "lines", "tasks", "from", "env", "requires", "cpu", "memory", "max_output", "time", "deadline", "retries"])]
     pub file: Option<PathBuf>,
-    /// Replace ${NAME} in the manifest's values by variables of the environment
+    /// Replace ${NAME} in manifest values with environment variables
     #[arg(long, requires = "file")]
     pub expand_env: bool,
-    /// What the job is called; a job of this name that is there already is not run again [default: the component's name and a few digits]
+    /// Job name; if a job with this name exists, it is not run again
+    /// [default: the component's name with a random suffix]
     #[arg(long)]
     pub name: Option<WorkloadName>,
-    /// Run it though the nodes that would know a job of this name are out of reach: it may run twice
+    /// Submit the job even if unreachable nodes may have a job with this name; the job may run twice
     #[arg(long)]
     pub force: bool,
-    /// Run a task for each of these files, which is its standard input; a folder stands for the files in it, '-' for standard input
+    /// Run one task per file, with the file as its standard input; a directory selects the files in it, and '-' reads
+    /// standard input
     #[arg(short, long, value_name = "FILE", num_args = 1.., conflicts_with_all = ["lines", "tasks"])]
     pub input: Vec<PathBuf>,
-    /// Run a task for each line of this file, which is its standard input; '-' reads the lines from standard input
+    /// Run one task per line of this file, with the line as its standard input; '-' reads the lines from standard input
     #[arg(long, value_name = "FILE", conflicts_with = "tasks")]
     pub lines: Option<PathBuf>,
-    /// Run so many tasks without input; each finds its number, from 0 on, in ORBWEAVE_TASK [default: 1]
+    /// Number of tasks to run without input; each gets its index, starting at 0, in ORBWEAVE_TASK [default: 1]
     #[arg(long, value_name = "N")]
     pub tasks: Option<u32>,
-    /// Another job, which may still run: each task reads what its task of the same number wrote, or with '--tasks 1' one reads all
+    /// Use the output of another job, which may still be running, as input: each task reads the output of the task with
+    /// the same index; with '--tasks 1', one task reads all outputs
     #[arg(long, value_name = "JOB", conflicts_with_all = ["input", "lines"])]
     pub from: Option<WorkloadName>,
-    /// A variable of the tasks' environment
+    /// Set an environment variable for the tasks; may be repeated
     #[arg(short, long, value_name = "NAME=VALUE", value_parser = variable)]
     pub env: Vec<(String, String)>,
-    /// Conditions over the labels of nodes that may run it: 'tier=edge, !spot'
+    /// Run only on nodes whose labels match this selector, such as 'tier=edge, !spot'
     #[arg(long, value_name = "CONDITIONS", default_value = "", hide_default_value = true)]
     pub requires: Selector,
-    /// Processors that a task takes: 2, 0.5 or 500m
+    /// CPU to reserve per task, in cores (2, 0.5) or millicores (500m)
     #[arg(long, default_value = "1")]
     pub cpu: Cpu,
-    /// The memory that a task may take
+    /// Memory limit per task
     #[arg(long, default_value = "128Mi")]
     pub memory: Memory,
-    /// What a task may write to each of its outputs, up to 64Gi [default: 1Gi, which tasks that a node gets in one batch share]
+    /// Size limit for each of a task's output streams, up to 64Gi [default: 1Gi, shared by the tasks in a batch]
     #[arg(long, value_name = "SIZE")]
     pub max_output: Option<MaxOutput>,
-    /// The longest that a task may run
+    /// Time limit per task
     #[arg(long, value_name = "TIME", default_value = "10m")]
     pub time: Span,
-    /// How long from now tasks may still begin
+    /// Time from now after which no more tasks start
     #[arg(long, value_name = "TIME", default_value = "1d")]
     pub deadline: Span,
-    /// How often a task that failed is run again
+    /// Number of times to retry a failed task
     #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u32).range(0..=i64::from(RETRIES_MAX)))]
     pub retries: u32,
     /// Return as soon as the job is accepted
     #[arg(short, long)]
     pub detach: bool,
-    /// The publisher's key, which signs the component [default: publisher.key of the state directory]
+    /// Publisher key file for signing the component [default: publisher.key in the state directory]
     #[arg(long, value_name = "FILE")]
     pub key: Option<PathBuf>,
-    /// The operator's key, which signs the job [default: operator.key of the state directory]
+    /// Operator key file for signing the job [default: operator.key in the state directory]
     #[arg(long, value_name = "FILE")]
     pub operator_key: Option<PathBuf>,
-    /// How registries are asked.
+    /// Registry options.
     #[command(flatten)]
     pub registries: RegistryArgs,
-    /// What to print: what the tasks wrote, or how the job ended
+    /// Output format: the tasks' output as text, or the job's result as JSON
     #[command(flatten)]
     pub output: OutputArg,
 }
 
 impl JobRunArgs {
-    /// The job that the flags describe; none where a manifest does. Of `--input FILE COMPONENT` the option
-    /// took both.
+    /// Returns the job that the flags describe, or `None` if a manifest is used. In `--input FILE COMPONENT`, clap
+    /// assigns both values to `--input`, so the last input is taken as the component.
     pub fn job(&self) -> Option<Job> {
         let env = self.env.iter().map(|(name, value)| (name.clone(), EnvValue(value.clone())));
         let mut input = self.input.clone();
@@ -126,9 +129,9 @@ impl JobRunArgs {
 /// `job get`
 #[derive(Debug, Args)]
 pub struct JobGetArgs {
-    /// The job
+    /// Job name
     pub name: WorkloadName,
-    /// How to say it
+    /// Output format
     #[command(flatten)]
     pub output: OutputArg,
 }
@@ -136,12 +139,12 @@ pub struct JobGetArgs {
 /// `job logs`
 #[derive(Debug, Args)]
 pub struct JobLogsArgs {
-    /// The job
+    /// Job name
     pub name: WorkloadName,
-    /// Only of this task
+    /// Print only the output of the task with this index
     #[arg(long, value_name = "N")]
     pub task: Option<u32>,
-    /// How to print it; JSON is one object a line for each task, with its exit code
+    /// Output format; JSON has one line per task, including its exit code
     #[command(flatten)]
     pub output: OutputArg,
 }
@@ -149,9 +152,9 @@ pub struct JobLogsArgs {
 /// `job cancel`
 #[derive(Debug, Args)]
 pub struct JobCancelArgs {
-    /// The job
+    /// Job name
     pub name: WorkloadName,
-    /// The operator's key, the one that signed the job [default: operator.key of the state directory]
+    /// File with the operator key that signed the job [default: operator.key in the state directory]
     #[arg(long, value_name = "FILE")]
     pub operator_key: Option<PathBuf>,
 }

@@ -12,12 +12,12 @@ use clap::{ArgMatches, Args, CommandFactory, FromArgMatches, Subcommand};
 /// Subcommands that the released [`Command`] lacks.
 #[derive(Debug, Subcommand)]
 pub(crate) enum AddedCommand {
-    /// List, read, back up, restore or recover the stores of the mesh
+    /// List, read, back up, restore or recover stored data
     #[command(subcommand)]
     Store(StoreCommand),
 }
 
-/// The definition for parsing, help and completion.
+/// Builds the clap definition used for parsing, help and completion.
 pub(crate) fn command() -> clap::Command {
     let released = Cli::command()
         .mut_subcommand("up", node_flags::add_to)
@@ -35,7 +35,7 @@ pub(super) fn with<F: Args>(command: clap::Command) -> clap::Command {
     keeping_about(command, F::augment_args)
 }
 
-/// Derived code replaces the command's description with its type's doc comment.
+/// Applies `augment` and restores the description, which derived code overwrites with its type's doc comment.
 fn keeping_about(command: clap::Command, augment: fn(clap::Command) -> clap::Command) -> clap::Command {
     let about = command.get_about().cloned().unwrap_or_default();
     augment(command).about(about).long_about(None)
@@ -59,12 +59,12 @@ pub(crate) enum Action {
 #[derive(Debug)]
 pub(crate) struct Flags {
     matches: ArgMatches,
-    /// The default, except for `up` and `join`.
+    /// The added flags of `up` and `join`. Other subcommands get the default value.
     pub node: Box<NodeFlags>,
 }
 
 impl Flags {
-    /// `F` must be the struct that [`command`] adds to this subcommand.
+    /// Parses the added flags. `F` must be the struct that [`command`] adds to this subcommand.
     pub fn read<F: FromArgMatches>(&self) -> Result<F, crate::Failure> {
         F::from_arg_matches(&self.matches).map_err(crate::Failure::new)
     }

@@ -9,29 +9,29 @@ use std::str::FromStr;
 /// Below this rate, heartbeats and handshakes would be dropped.
 const RELAY_LIMIT_MIN: Memory = Memory(16 << 10);
 
-/// How a node is reached, and whether it relays for others.
+/// Flags that control how peers reach a node, and whether it relays their traffic.
 #[derive(Debug, Clone, Default, PartialEq, Args)]
 pub struct NetworkArgs {
-    /// An IP address or DNS name at which other nodes reach this one, such as a cloud VM's public address; may be
+    /// IP address or DNS name at which other nodes can reach this node, such as a cloud VM's public address; may be
     /// repeated [default port: the mesh port]
     #[arg(long, value_name = "HOST[:PORT]")]
     pub advertise: Vec<Advertised>,
-    /// Do not relay traffic between other members, as on a metered link
+    /// Do not relay traffic between other nodes, for example on a metered link
     #[arg(long, conflicts_with = "relay_limit")]
     pub no_relay: bool,
-    /// Bytes per second to relay for each peer at most, such as 2Mi [default: 16Mi]
+    /// Maximum relay rate per peer in bytes per second, such as 2Mi [default: 16Mi]
     #[arg(long, value_name = "SIZE")]
     pub relay_limit: Option<RelayLimit>,
-    /// Also accept peers that cannot use UDP on this TCP port, usually 443 [default: only on the mesh port]
+    /// Additional TCP port for peers that cannot use UDP, usually 443 [default: only the mesh port]
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     pub fallback_port: Option<u16>,
-    /// Have the router forward the mesh port to this node, by UPnP, NAT-PMP or PCP
+    /// Configure the router to forward the mesh port to this node, using UPnP, NAT-PMP or PCP
     #[arg(long)]
     pub port_mapping: bool,
 }
 
 impl NetworkArgs {
-    /// The same flags as text, for the process in the background.
+    /// Converts the flags back to arguments for the background process.
     pub fn to_args(&self) -> Vec<String> {
         let mut args: Vec<String> = self.advertise.iter().map(|at| format!("--advertise={at}")).collect();
         args.extend(self.no_relay.then(|| "--no-relay".to_owned()));
@@ -42,7 +42,7 @@ impl NetworkArgs {
     }
 }
 
-/// Bytes per second.
+/// A relay rate limit in bytes per second.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RelayLimit(pub u64);
 

@@ -1,4 +1,4 @@
-//! What a node can be told, and what it remembers.
+//! Node configuration flags, which are saved between starts.
 
 use super::super::settings::{INSTANCES_MAX, PORT_MAX, absolute};
 use super::compile::CompileArgs;
@@ -14,152 +14,151 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::str::FromStr;
 
-/// What a node is and where it listens: of `up` and `join`. What is given is remembered in
-/// node.yaml of the state directory, for the next start without it.
+/// The node configuration flags of `up` and `join`. They are saved in node.yaml in the state directory and apply to
+/// later starts.
 #[derive(Debug, Clone, PartialEq, Args)]
 pub struct NodeArgs {
-    /// A label of this node, for placement; may be repeated
+    /// Node label, used for placement; may be repeated
     #[arg(long = "label", value_name = "KEY=VALUE")]
     pub labels: Vec<Label>,
-    /// The zone of this node: a region, a site, an orbital plane [default: default]
+    /// Zone of this node, such as a region, site or orbital plane [default: default]
     #[arg(long, value_name = "NAME")]
     pub zone: Option<ZoneArg>,
-    /// First of four ports: HTTP ingress (TCP), mesh (UDP and TCP), dashboard and admin API (TCP on loopback), HTTPS ingress
-    /// (TCP, with --tls-cert) [default: 8080]
+    /// First of four consecutive ports: HTTP ingress (TCP), mesh (UDP and TCP), dashboard and admin API (TCP on
+    /// loopback), HTTPS ingress (TCP, with --tls-cert) [default: 8080]
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..=i64::from(PORT_MAX)))]
     pub port: Option<u16>,
-    /// The address to listen on [default: all IPv4 and IPv6 addresses]
+    /// IP address to listen on [default: all IPv4 and IPv6 addresses]
     #[arg(long, value_name = "IP")]
     pub listen: Option<IpAddr>,
-    /// A node to dial first, by IP address or DNS name, with its mesh port; may be repeated
+    /// Peer to connect to first, with its IP address or DNS name and its mesh port; may be repeated
     #[arg(long = "peer", value_name = "NODEID@HOST:PORT")]
     pub peers: Vec<PeerArg>,
-    /// Do not look for nodes on the local network
+    /// Disable mDNS discovery of nodes on the local network
     #[arg(long)]
     pub no_mdns: bool,
-    /// Do not push news by gossip; reconciliation alone carries them
+    /// Disable gossip; updates then spread only through reconciliation
     #[arg(long)]
     pub no_gossip: bool,
-    /// Processor time to offer, in cores (2, 0.5) or thousandths (500m) [default: all]
+    /// CPU available to workloads, in cores (2, 0.5) or millicores (500m) [default: all cores]
     #[arg(long, value_name = "CPU")]
     pub cpu: Option<Cpu>,
-    /// Memory to offer, such as 2Gi [default: half of what there is]
+    /// Memory available to workloads, such as 2Gi [default: half of the machine's memory]
     #[arg(long, value_name = "MEMORY", value_parser = Memory::any)]
     pub memory: Option<Memory>,
-    /// Replicas to hold at most [default: 256]
+    /// Maximum number of replicas on this node [default: 256]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(0..=i64::from(INSTANCES_MAX)))]
     pub instances: Option<u32>,
-    /// Accelerators to offer: devices (2, 0.5) or thousandths (500m) [default: none]
+    /// Accelerators available to workloads, in devices (2, 0.5) or thousandths of a device (500m) [default: none]
     #[arg(long, value_name = "N")]
     pub accelerators: Option<Cpu>,
-    /// Electrical power to offer on average, such as 20W: of a satellite, what its panels bring over an orbit
-    /// [default: no limit]
+    /// Average electrical power available to workloads, such as 20W; for a satellite, the solar panels' average over an
+    /// orbit [default: no limit]
     #[arg(long, value_name = "POWER")]
     pub power: Option<Power>,
-    /// An interface, or a package of them, that no guest gets here, such as wasi:sockets; may be repeated
+    /// Deny workloads on this node an interface or a whole package, such as wasi:sockets; may be repeated
     #[arg(long = "deny", value_name = "INTERFACE")]
     pub denies: Vec<InterfaceArg>,
-    /// When this node can be reached: a file with its orbit, its passes or its site, read at each start
-    /// [default: at any time]
+    /// Contact file with this node's orbit, passes or ground station location, which determines when the node is
+    /// reachable; read at each start [default: always reachable]
     #[arg(long, value_name = "FILE")]
     pub contacts: Option<PathBuf>,
-    /// Emulate the links that a file describes: delay, loss, bandwidth, contacts; without mDNS and gossip
-    /// [default: real links]
+    /// Emulate the link delay, loss, bandwidth and contacts described in a file; disables mDNS, gossip and the TCP
+    /// fallback [default: no emulation]
     #[arg(long, value_name = "FILE")]
     pub links: Option<PathBuf>,
-    /// What compiling may take, and where the result is kept.
+    /// Compilation limits and cache.
     #[command(flatten)]
     pub compile: CompileArgs,
-    /// Serve HTTPS on PORT + 3 with this certificate: a PEM file, those that vouch for it after it; read anew when
-    /// it changes
+    /// Serve HTTPS on PORT + 3 with this PEM certificate chain, leaf certificate first; reloaded when the file changes
     #[arg(long, value_name = "FILE")]
     pub tls_cert: Option<PathBuf>,
-    /// The private key of --tls-cert, in PEM and without a passphrase [default: in the file of --tls-cert]
+    /// Unencrypted PEM private key for --tls-cert [default: read from the --tls-cert file]
     #[arg(long, value_name = "FILE")]
     pub tls_key: Option<PathBuf>,
-    /// A proxy in front of this node that says who its clients are (X-Forwarded-For, Forwarded): an address or a
-    /// range such as 10.0.0.0/8; may be repeated [default: nobody]
+    /// Trust the X-Forwarded-For and Forwarded headers from proxies at this address or range, such as 10.0.0.0/8; may
+    /// be repeated [default: none]
     #[arg(long = "trusted-proxy", value_name = "CIDR")]
     pub trusted_proxies: Vec<IpRange>,
-    /// Let workloads reach addresses in this range that are not public, such as 10.0.0.0/8, where their manifests
-    /// name a host there; may be repeated [default: public addresses, and private ones that a manifest names itself]
+    /// Allow workloads to connect to a non-public address range, such as 10.0.0.0/8, for hosts listed in their
+    /// manifests; may be repeated [default: public addresses, and private addresses that a manifest lists by IP]
     #[arg(long = "allow-network", value_name = "CIDR")]
     pub allowed_networks: Vec<IpRange>,
-    /// Let workloads keep objects in a folder of this machine, under a name that their manifests use, such as
+    /// Allow workloads to store objects in a local directory, which manifests refer to by NAME, such as
     /// photos=/srv/photos; may be repeated [default: none]
     #[arg(long = "allow-folder", value_name = "NAME=PATH")]
     pub allowed_folders: Vec<FolderArg>,
-    /// What scratch folders of workloads may hold here together, such as 10Gi; 0 keeps workloads with files away
-    /// [default: what the disk has room for]
+    /// Total size limit for scratch directories on this node, such as 10Gi; with 0, workloads that use files do not run
+    /// here [default: the available disk space]
     #[arg(long, value_name = "SIZE", value_parser = Memory::any)]
     pub scratch: Option<Memory>,
-    /// Open the admin API on loopback too, with a token, on PORT + 2
+    /// Also serve the admin API on loopback at PORT + 2, with token authentication
     #[arg(long)]
     pub admin_tcp: bool,
-    /// Forget what an earlier start was told by this flag; may be repeated
+    /// Reset a flag saved by an earlier start to its default; may be repeated
     #[arg(long, value_name = "FLAG")]
     pub forget: Vec<Forget>,
 }
 
-/// A flag that is remembered, by its name on the command line.
+/// A saved flag, named as on the command line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Forget {
-    /// The labels
+    /// Node labels
     Label,
-    /// The zone
+    /// Zone
     Zone,
-    /// The first port
+    /// First port
     Port,
-    /// The address
+    /// Listen address
     Listen,
-    /// Nodes to ask first
+    /// Initial peers
     Peer,
-    /// That there is no look at the local network
+    /// Re-enable mDNS discovery
     NoMdns,
-    /// That there is no gossip
+    /// Re-enable gossip
     NoGossip,
-    /// The processor time
+    /// CPU capacity
     Cpu,
-    /// The memory
+    /// Memory capacity
     Memory,
-    /// The number of replicas
+    /// Replica limit
     Instances,
-    /// The accelerators
+    /// Accelerator capacity
     Accelerators,
-    /// The power
+    /// Power capacity
     Power,
-    /// Interfaces that no guest gets
+    /// Denied interfaces
     Deny,
-    /// The file of contacts
+    /// Contact file
     Contacts,
-    /// That links are emulated
+    /// Link emulation
     Links,
-    /// The processor time for compiling
+    /// CPU time limit for compilation
     CompileTime,
-    /// The memory for compiling
+    /// Memory limit for compilation
     CompileMemory,
-    /// The directory of compiled components
+    /// Cache directory for compiled components
     Cache,
-    /// The certificate and its key
+    /// TLS certificate and its private key
     TlsCert,
-    /// The certificate's key
+    /// TLS private key
     TlsKey,
-    /// Proxies that are believed
+    /// Trusted proxies
     TrustedProxy,
-    /// Private addresses that workloads may reach
+    /// Allowed address ranges
     AllowNetwork,
-    /// Folders that workloads may use
+    /// Allowed directories
     AllowFolder,
-    /// What scratch folders may hold
+    /// Size limit for scratch directories
     Scratch,
-    /// The admin API on loopback
+    /// Admin API on loopback
     AdminTcp,
-    /// All of them
+    /// All saved flags
     All,
 }
 
 impl NodeArgs {
-    /// The same as text, for the process in the background.
+    /// Converts the flags back to arguments for the background process.
     pub fn to_args(&self) -> Vec<OsString> {
         let mut args: Vec<String> = Vec::new();
         args.extend(self.zone.as_ref().map(|zone| format!("--zone={zone}")));
@@ -192,7 +191,7 @@ impl NodeArgs {
         let files = files.into_iter().filter_map(|(flag, path)| Some((flag.to_owned(), path.as_ref()?)));
         let folders = self.allowed_folders.iter().map(|f| (format!("--allow-folder={}=", f.name), &f.path));
         args.extend(files.chain(folders).map(|(flag, path)| {
-            // That process stands in another folder.
+            // The background process has a different working directory.
             let mut arg = OsString::from(flag);
             arg.push(absolute(path));
             arg
@@ -225,7 +224,7 @@ impl fmt::Display for ZoneArg {
     }
 }
 
-/// An interface of the component model, or a package of them.
+/// A component model interface or package.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct InterfaceArg(pub String);
 
@@ -251,9 +250,9 @@ impl fmt::Display for InterfaceArg {
 /// A node and one of its addresses: `NODEID@HOST:PORT`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PeerArg {
-    /// The node.
+    /// The peer's ID.
     pub node: NodeId,
-    /// Its address.
+    /// The peer's host and mesh port.
     pub address: HostPort,
 }
 

@@ -15,16 +15,16 @@ use std::time::Duration;
 const DELAY_MIN: Duration = Duration::from_secs(1);
 const DELAY_MAX: Duration = Duration::from_secs(30 * 24 * 3_600);
 
-/// They are remembered in node.yaml, like those of [`NodeArgs`].
+/// The added flags of `up` and `join`. They are saved in node.yaml, like [`NodeArgs`].
 #[derive(Debug, Clone, Default, PartialEq, Args)]
 pub(crate) struct NodeFlags {
     #[command(flatten)]
     pub network: NetworkArgs,
-    /// How long a voter may be dead or stopped before its data is copied to another node; use the same value on all
+    /// How long a voter can be down before another node replaces it and copies its data; use the same value on all
     /// nodes [default: 5m]
     #[arg(long, value_name = "DURATION")]
     pub replace_voters_after: Option<Delay>,
-    /// How long unused components and job data stay on disk [default: 1h]
+    /// How long to keep unused components and job data on disk [default: 1h]
     #[arg(long, value_name = "DURATION")]
     pub reclaim_after: Option<Delay>,
     /// The values of `--forget` that name one of these flags.
@@ -33,7 +33,7 @@ pub(crate) struct NodeFlags {
 }
 
 impl NodeFlags {
-    /// The same flags as text, for the process in the background.
+    /// Converts the flags back to arguments for the background process.
     pub fn to_args(&self) -> Vec<String> {
         let mut args = self.network.to_args();
         args.extend(self.replace_voters_after.map(|delay| format!("--replace-voters-after={delay}")));
@@ -47,19 +47,19 @@ impl NodeFlags {
 /// A flag of [`NodeFlags`], as a value of `--forget`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum ForgetFlag {
-    /// The advertised addresses
+    /// Advertised addresses
     Advertise,
-    /// That the node does not relay
+    /// Re-enable relaying
     NoRelay,
-    /// The relay's rate limit
+    /// Relay rate limit
     RelayLimit,
-    /// The additional TCP port
+    /// Additional TCP port
     FallbackPort,
     /// Port mapping
     PortMapping,
-    /// The delay before a voter is replaced
+    /// Delay before a voter is replaced
     ReplaceVotersAfter,
-    /// The delay before unused data is removed
+    /// Delay before unused data is removed
     ReclaimAfter,
 }
 
@@ -96,7 +96,7 @@ pub(super) fn add_to(command: clap::Command) -> clap::Command {
     })
 }
 
-/// Reads the released arguments `A`, whose [`NodeArgs`] are at `node`, and the added flags.
+/// Parses the released arguments `A` and the added flags. `node` selects the [`NodeArgs`] inside `A`.
 pub(super) fn read<A: FromArgMatches>(
     matches: &ArgMatches,
     node: impl FnOnce(&mut A) -> &mut NodeArgs,

@@ -1,4 +1,4 @@
-//! What can be said of namespaces.
+//! Arguments of the `quota` subcommands.
 
 use super::OutputArg;
 use clap::{Args, Subcommand};
@@ -9,18 +9,18 @@ use std::path::PathBuf;
 /// `quota`
 #[derive(Debug, Subcommand)]
 pub enum QuotaCommand {
-    /// List the namespaces, with what they have of what they may have
+    /// List namespaces with their resource usage and quotas
     Ls(QuotaListArgs),
-    /// Set what all workloads of a namespace together may have
+    /// Set a namespace's resource quota, replacing all its previous limits
     Set(QuotaSetArgs),
-    /// Take the quota of a namespace away
+    /// Remove a namespace's quota
     Rm(QuotaRemoveArgs),
 }
 
 /// `quota ls`
 #[derive(Debug, Args)]
 pub struct QuotaListArgs {
-    /// How to say it
+    /// Output format
     #[command(flatten)]
     pub output: OutputArg,
 }
@@ -28,30 +28,30 @@ pub struct QuotaListArgs {
 /// `quota set`
 #[derive(Debug, Args)]
 pub struct QuotaSetArgs {
-    /// The namespace, as manifests name it in `metadata.namespace`
+    /// Namespace, as in a manifest's `metadata.namespace`
     pub namespace: Namespace,
-    /// What it may have
+    /// Resource limits
     #[command(flatten)]
     pub bounds: BoundsArgs,
-    /// The admission key [default: admission.key of the state directory]
+    /// Admission key file [default: admission.key in the state directory]
     #[arg(long, value_name = "FILE")]
     pub admission_key: Option<PathBuf>,
 }
 
-/// All that holds from then on: what is not named is not bounded, and something must be.
+/// The limits of a quota. Omitted resources are unlimited, and at least one limit is required.
 #[derive(Debug, Args)]
 #[group(required = true, multiple = true)]
 pub struct BoundsArgs {
-    /// How many replicas may run
+    /// Maximum number of replicas
     #[arg(long, value_name = "COUNT", value_parser = |text: &str| quantity::replicas(text, 0..=u64::MAX))]
     pub replicas: Option<u64>,
-    /// Processor time: cores (`2`, `0.5`) or thousandths of one (`500m`)
+    /// Maximum total CPU, in cores (`2`, `0.5`) or millicores (`500m`)
     #[arg(long, value_name = "CORES", value_parser = |text: &str| Thousandths::any(text, QuantityError::Cpu))]
     pub cpu: Option<Thousandths>,
-    /// Memory, with a unit, such as `4Gi`
+    /// Maximum total memory, with a unit, such as `4Gi`
     #[arg(long, value_name = "BYTES", value_parser = Memory::of_many)]
     pub memory: Option<Memory>,
-    /// Accelerators: devices (`1`, `0.5`) or thousandths of one (`500m`)
+    /// Maximum total accelerators, in devices (`1`, `0.5`) or thousandths of a device (`500m`)
     #[arg(long, value_name = "DEVICES", value_parser = |text: &str| Thousandths::any(text, QuantityError::Accelerator))]
     pub accelerators: Option<Thousandths>,
 }
@@ -59,9 +59,9 @@ pub struct BoundsArgs {
 /// `quota rm`
 #[derive(Debug, Args)]
 pub struct QuotaRemoveArgs {
-    /// The namespace
+    /// Namespace whose quota to remove
     pub namespace: Namespace,
-    /// The admission key [default: admission.key of the state directory]
+    /// Admission key file [default: admission.key in the state directory]
     #[arg(long, value_name = "FILE")]
     pub admission_key: Option<PathBuf>,
 }

@@ -1,4 +1,4 @@
-//! Whom the mesh trusts.
+//! Arguments of `revoke` and `grant`.
 
 use clap::Args;
 use orbweave_input::manifest::quantity::Span;
@@ -9,10 +9,10 @@ use std::path::PathBuf;
 /// `revoke`
 #[derive(Debug, Args)]
 pub struct RevokeArgs {
-    /// A node (its name or id), or the public key of a publisher, an operator or a node
+    /// Node name or ID, or the public key of a publisher, operator or node
     #[arg(value_name = "NODE|KEY")]
     pub subject: String,
-    /// A root key [default: root.key of the state directory]; may be repeated
+    /// Root key file; may be repeated [default: root.key in the state directory]
     #[arg(long = "root-key", value_name = "FILE")]
     pub root_keys: Vec<PathBuf>,
 }
@@ -20,20 +20,19 @@ pub struct RevokeArgs {
 /// `grant`
 #[derive(Debug, Args)]
 pub struct GrantArgs {
-    /// The public key
+    /// Public key that receives the roles
     #[arg(required_unless_present = "key_file", conflicts_with = "key_file")]
     pub key: Option<PublicKey>,
-    /// The file with the secret key, which is drawn if there is none
+    /// Secret key file to use instead of a public key; a new key is generated if the file does not exist
     #[arg(long, value_name = "FILE")]
     pub key_file: Option<PathBuf>,
-    /// What it may: publish (sign releases), operate (say what runs), admit (let nodes in); several
-    /// joined by ','
+    /// Comma-separated roles to grant: publish (sign releases), operate (manage workloads), admit (admit nodes)
     #[arg(long = "role", value_name = "ROLE")]
     pub roles: Roles,
-    /// For how long
+    /// How long the grant is valid
     #[arg(long = "for", value_name = "TIME", default_value = "365d")]
     pub lasts: Span,
-    /// A root key [default: root.key of the state directory]; may be repeated
+    /// Root key file; may be repeated [default: root.key in the state directory]
     #[arg(long = "root-key", value_name = "FILE")]
     pub root_keys: Vec<PathBuf>,
 }

@@ -1,4 +1,5 @@
-//! What can be said of secrets and providers. Texts that may hold a password are not parsed here: errors would repeat them.
+//! Arguments of the `secret` and `provider` subcommands. Values that may contain a password are not parsed here,
+//! because clap would print them in its errors.
 
 use super::OutputArg;
 use clap::{Args, Subcommand};
@@ -8,9 +9,9 @@ use std::path::PathBuf;
 /// `secret`
 #[derive(Debug, Subcommand)]
 pub enum SecretCommand {
-    /// Set a secret from standard input; running workloads get the new value
+    /// Set a secret from standard input or a file; running workloads get the new value
     Set(SecretSetArgs),
-    /// List the secrets, without their values
+    /// List secrets, without their values
     #[command(alias = "list")]
     Ls(OutputArg),
     /// Delete a secret from all nodes
@@ -20,15 +21,15 @@ pub enum SecretCommand {
 /// `secret set`
 #[derive(Debug, Args)]
 pub struct SecretSetArgs {
-    /// Its name, as in `uses.secrets` of manifests
+    /// Secret name, as in a manifest's `uses.secrets`
     pub name: String,
-    /// Refused with the reason
+    /// Catches a value on the command line, so that the error can explain why that is unsafe
     #[arg(hide = true)]
     pub value: Vec<String>,
     /// Read the value from this file
     #[arg(short, long, value_name = "FILE", alias = "from-file")]
     pub file: Option<PathBuf>,
-    /// The operator's key [default: operator.key of the state directory]
+    /// Operator key file [default: operator.key in the state directory]
     #[arg(long, value_name = "FILE")]
     pub operator_key: Option<PathBuf>,
 }
@@ -36,12 +37,12 @@ pub struct SecretSetArgs {
 /// `secret rm`
 #[derive(Debug, Args)]
 pub struct SecretRemoveArgs {
-    /// Its name
+    /// Secret name
     pub name: String,
-    /// Also if workloads use it
+    /// Delete the secret even if workloads use it
     #[arg(long)]
     pub force: bool,
-    /// The operator's key [default: operator.key of the state directory]
+    /// Operator key file [default: operator.key in the state directory]
     #[arg(long, value_name = "FILE")]
     pub operator_key: Option<PathBuf>,
 }
@@ -49,36 +50,36 @@ pub struct SecretRemoveArgs {
 /// `provider`
 #[derive(Debug, Subcommand)]
 pub enum ProviderCommand {
-    /// List the stores and containers of a workload, and their providers
+    /// List a workload's stores and containers with their providers
     #[command(alias = "list")]
     Ls(ProviderListArgs),
-    /// Give a store or a container another provider, while requests run
+    /// Change the provider of a store or container while the workload keeps serving
     Set(ProviderSetArgs),
-    /// Complete a `provider set` that was interrupted
+    /// Resume an interrupted `provider set`
     Resume(ProviderArgs),
-    /// Stay with the old provider, unless the data has moved already
+    /// Cancel a provider change and keep the old provider, unless the data has already moved
     Cancel(ProviderArgs),
 }
 
 /// `provider ls`
 #[derive(Debug, Args)]
 pub struct ProviderListArgs {
-    /// The workload
+    /// Workload name
     pub name: WorkloadName,
-    /// How to say it
+    /// Output format
     #[command(flatten)]
     pub output: OutputArg,
 }
 
-/// What every change of a provider takes.
+/// Arguments shared by `provider set`, `resume` and `cancel`.
 #[derive(Debug, Args)]
 pub struct ProviderArgs {
-    /// The workload
+    /// Workload name
     pub name: WorkloadName,
-    /// The operator's key [default: operator.key of the state directory]
+    /// Operator key file [default: operator.key in the state directory]
     #[arg(long, value_name = "FILE")]
     pub operator_key: Option<PathBuf>,
-    /// How to say what was done
+    /// Output format
     #[command(flatten)]
     pub output: OutputArg,
 }
@@ -86,23 +87,24 @@ pub struct ProviderArgs {
 /// `provider set`
 #[derive(Debug, Args)]
 pub struct ProviderSetArgs {
-    /// The workload
+    /// Workload name
     #[command(flatten)]
     pub workload: ProviderArgs,
-    /// `keyvalue=` and mesh, mesh:SIZE, memory, redis://HOST or nats://HOST/BUCKET; or `blobstore=` and mesh, mesh:SIZE
-    /// or https://HOST/BUCKET. One of several is `keyvalue.NAME=`. A map as in a manifest will do too
+    /// New provider: `keyvalue=` followed by mesh, mesh:SIZE, memory, redis://HOST or nats://HOST/BUCKET; or
+    /// `blobstore=` followed by mesh, mesh:SIZE or https://HOST/BUCKET. If the workload has several, select one with
+    /// `keyvalue.NAME=` or `blobstore.NAME=`. The provider can also be a YAML map, as in a manifest
     #[arg(value_name = "WHAT=PROVIDER")]
     pub provider: String,
-    /// The secret with the provider's login
+    /// Secret that contains the provider's credentials
     #[arg(long, value_name = "NAME")]
     pub secret: Option<String>,
-    /// Copy the keys first; no acknowledged write is lost
+    /// Copy a key-value store's data before switching; no acknowledged write is lost
     #[arg(long)]
     pub copy: bool,
-    /// Delete the keys that the new provider has
+    /// Delete existing keys in the new provider before copying
     #[arg(long, requires = "copy")]
     pub overwrite: bool,
-    /// Do not ask the nodes: neither whether they reach the provider, nor how a copy under way ended
+    /// Switch without checking that the nodes can reach the provider, or how a copy in progress ended
     #[arg(long, conflicts_with = "copy")]
     pub force: bool,
 }

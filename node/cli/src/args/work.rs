@@ -1,4 +1,4 @@
-//! What can be said of workloads, and of nodes as places for them.
+//! Arguments of the commands that manage workloads and node maintenance.
 
 use super::{OutputArg, RegistryArgs};
 use clap::{Args, Subcommand};
@@ -11,39 +11,39 @@ use std::str::FromStr;
 /// `deploy`
 #[derive(Debug, Args)]
 pub struct DeployArgs {
-    /// What to deploy
+    /// Manifest and release to deploy
     #[command(flatten)]
     pub source: SourceArgs,
-    /// Wait until every replica runs, and say what keeps those that do not
+    /// Wait until all replicas are running, and report why any are not
     #[arg(long)]
     pub wait: bool,
-    /// How long to wait; what is deployed stays so when the time is over
+    /// Maximum time to wait; a timeout does not undo the deployment
     #[arg(long, value_name = "TIME", default_value = "60s", requires = "wait", value_parser = Span::of_call)]
     pub timeout: Span,
-    /// The operator's key, which signs what should run [default: operator.key of the state directory]
+    /// Operator key file for signing the workload [default: operator.key in the state directory]
     #[arg(long, value_name = "FILE")]
     pub operator_key: Option<PathBuf>,
-    /// How to say what was done
+    /// Output format
     #[command(flatten)]
     pub output: OutputArg,
 }
 
-/// A manifest and the release of its component: of `deploy` and `plan`.
+/// The manifest and release arguments of `deploy` and `plan`.
 #[derive(Debug, Args)]
 pub struct SourceArgs {
-    /// The manifest, in YAML (`orbweave schema` prints its fields); '-' is standard input
+    /// YAML manifest, or '-' for standard input; `orbweave schema` prints its schema
     #[arg(short, long, value_name = "FILE")]
     pub file: PathBuf,
-    /// Replace ${NAME} in the manifest's values by variables of the environment
+    /// Replace ${NAME} in manifest values with environment variables
     #[arg(long)]
     pub expand_env: bool,
-    /// The publisher's key, which signs the release [default: publisher.key of the state directory]
+    /// Publisher key file for signing the release [default: publisher.key in the state directory]
     #[arg(long, value_name = "FILE", conflicts_with = "release")]
     pub key: Option<PathBuf>,
-    /// The component's release, from `orbweave sign` [default: a new one, signed with the publisher's key]
+    /// Release file created by `orbweave sign` [default: sign a new release with the publisher key]
     #[arg(long, value_name = "FILE")]
     pub release: Option<PathBuf>,
-    /// How registries are asked.
+    /// Registry options.
     #[command(flatten)]
     pub registries: RegistryArgs,
 }
@@ -51,10 +51,10 @@ pub struct SourceArgs {
 /// `plan`
 #[derive(Debug, Args)]
 pub struct PlanArgs {
-    /// What would be deployed
+    /// Manifest and release to compare with the current deployment
     #[command(flatten)]
     pub source: SourceArgs,
-    /// How to say what would change
+    /// Output format
     #[command(flatten)]
     pub output: OutputArg,
 }
@@ -62,10 +62,10 @@ pub struct PlanArgs {
 /// `why`
 #[derive(Debug, Args)]
 pub struct WhyArgs {
-    /// The workload; without a slot, the first one that does not run
+    /// Workload name and optional slot number; the default slot is the first one without a running replica
     #[arg(value_name = "WORKLOAD[/SLOT]")]
     pub what: SlotArg,
-    /// How to say it
+    /// Output format
     #[command(flatten)]
     pub output: OutputArg,
 }
@@ -73,9 +73,9 @@ pub struct WhyArgs {
 /// A workload, or one slot of it: `hello` or `hello/2`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SlotArg {
-    /// The workload.
+    /// The workload name.
     pub workload: WorkloadName,
-    /// The slot.
+    /// The slot number, if one was given.
     pub slot: Option<u32>,
 }
 
@@ -98,28 +98,28 @@ impl FromStr for SlotArg {
 /// `rollout`
 #[derive(Debug, Subcommand)]
 pub enum RolloutCommand {
-    /// Tell how far the last change of a workload is
+    /// Show the progress of a workload's latest rollout
     Status(RolloutArgs),
-    /// Let no further replica begin
+    /// Pause a rollout, so that no more replicas are updated
     Pause(RolloutChangeArgs),
-    /// Go on
+    /// Resume a paused rollout, or retry one that was rolled back
     Resume(RolloutChangeArgs),
-    /// Go back to what ran before
+    /// Roll back to the previous revision
     Undo(RolloutChangeArgs),
 }
 
 /// `rollout status`
 #[derive(Debug, Args)]
 pub struct RolloutArgs {
-    /// The workload
+    /// Workload name
     pub name: WorkloadName,
-    /// Wait until it is over; fails if it was rolled back
+    /// Wait until the rollout finishes; exit with 1 if it was rolled back
     #[arg(long)]
     pub wait: bool,
-    /// How long to wait
+    /// Maximum time to wait
     #[arg(long, value_name = "TIME", default_value = "10m", requires = "wait", value_parser = Span::of_call)]
     pub timeout: Span,
-    /// How to say it
+    /// Output format
     #[command(flatten)]
     pub output: OutputArg,
 }
@@ -127,12 +127,13 @@ pub struct RolloutArgs {
 /// `rollout pause`, `resume` and `undo`
 #[derive(Debug, Args)]
 pub struct RolloutChangeArgs {
-    /// The workload
+    /// Workload name
     pub name: WorkloadName,
-    /// The operator's key [default: operator.key of the state directory]
+    /// Operator key file [default: operator.key in the state directory]
     #[arg(long, value_name = "FILE")]
     pub operator_key: Option<PathBuf>,
-    /// The publisher's key, for `undo`, which signs a release anew [default: publisher.key of the state directory]
+    /// Publisher key file, which `undo` uses to re-sign the previous release
+    /// [default: publisher.key in the state directory]
     #[arg(long, value_name = "FILE")]
     pub key: Option<PathBuf>,
 }
@@ -140,9 +141,9 @@ pub struct RolloutChangeArgs {
 /// `cordon` and `uncordon`
 #[derive(Debug, Args)]
 pub struct CordonArgs {
-    /// The node, by name or by the beginning of its id
+    /// Node name or ID prefix
     pub node: String,
-    /// The operator's key [default: operator.key of the state directory]
+    /// Operator key file [default: operator.key in the state directory]
     #[arg(long, value_name = "FILE")]
     pub operator_key: Option<PathBuf>,
 }
@@ -150,15 +151,15 @@ pub struct CordonArgs {
 /// `drain`
 #[derive(Debug, Args)]
 pub struct DrainArgs {
-    /// The node, by name or by the beginning of its id
+    /// Node name or ID prefix
     pub node: String,
-    /// Wait until stopping the node loses neither data nor a quorum; otherwise fail, and list what is at risk
+    /// Wait until the node can be stopped without losing data or a quorum; on timeout, fail and list what is at risk
     #[arg(long)]
     pub wait: bool,
-    /// How long to wait
+    /// Maximum time to wait
     #[arg(long, value_name = "TIME", default_value = "60s", requires = "wait", value_parser = Span::of_call)]
     pub timeout: Span,
-    /// The operator's key [default: operator.key of the state directory]
+    /// Operator key file [default: operator.key in the state directory]
     #[arg(long, value_name = "FILE")]
     pub operator_key: Option<PathBuf>,
 }
@@ -166,7 +167,7 @@ pub struct DrainArgs {
 /// The flags of `drain` that [`DrainArgs`] lacks.
 #[derive(Debug, Args)]
 pub(crate) struct DrainFlags {
-    /// For short maintenance: keep the node's copies of data in place, unless it is down for an hour
+    /// Keep the node's copies of data in place for short maintenance; they are replaced if it is down for an hour
     #[arg(long)]
     pub keep_data: bool,
 }
@@ -174,21 +175,21 @@ pub(crate) struct DrainFlags {
 /// `scale`
 #[derive(Debug, Args)]
 pub struct ScaleArgs {
-    /// The workload
+    /// Workload name
     pub name: WorkloadName,
-    /// How many replicas shall run, at least one: `orbweave delete` ends a workload
+    /// Number of replicas, at least 1; use `orbweave delete` to stop a workload
     #[arg(value_parser = replicas)]
     pub replicas: u32,
-    /// Wait until every replica runs, and say what keeps those that do not
+    /// Wait until all replicas are running, and report why any are not
     #[arg(long)]
     pub wait: bool,
-    /// How long to wait
+    /// Maximum time to wait
     #[arg(long, value_name = "TIME", default_value = "60s", requires = "wait", value_parser = Span::of_call)]
     pub timeout: Span,
-    /// The operator's key [default: operator.key of the state directory]
+    /// Operator key file [default: operator.key in the state directory]
     #[arg(long, value_name = "FILE")]
     pub operator_key: Option<PathBuf>,
-    /// How to say what was done
+    /// Output format
     #[command(flatten)]
     pub output: OutputArg,
 }
@@ -203,19 +204,20 @@ fn replicas(text: &str) -> Result<u32, String> {
 /// `voters`
 #[derive(Debug, Args)]
 pub struct VotersArgs {
-    /// The workload, or shared:NAME[.NAMESPACE]
+    /// Workload name, or shared:NAME[.NAMESPACE] for a shared store
     #[arg(value_parser = SharedName::parse_owner)]
     pub name: WorkloadName,
-    /// Replace voters that are dead or out of service now, without the usual delay
+    /// Immediately replace voters that are down or out of service, without the usual delay
     #[arg(long, conflicts_with = "to")]
     pub replace: bool,
-    /// Move to these nodes: 1 to 5, best 3 or 5; for exclusive work, of one zone
+    /// Make these nodes the voters: 1 to 5, comma-separated, preferably 3 or 5; an exclusive workload's voters must
+    /// stay in their zone
     #[arg(long, value_name = "NODE", value_delimiter = ',')]
     pub to: Vec<String>,
-    /// The operator's key [default: operator.key of the state directory]
+    /// Operator key file [default: operator.key in the state directory]
     #[arg(long, value_name = "FILE")]
     pub operator_key: Option<PathBuf>,
-    /// How to list
+    /// Output format
     #[command(flatten)]
     pub output: OutputArg,
 }
@@ -223,10 +225,10 @@ pub struct VotersArgs {
 /// The flags of `voters` that [`VotersArgs`] lacks.
 #[derive(Debug, Args)]
 pub(crate) struct VotersFlags {
-    /// Wait until the new voters have all data
+    /// Wait until the new voters have copied all data
     #[arg(long)]
     pub wait: bool,
-    /// How long to wait
+    /// Maximum time to wait
     #[arg(long, value_name = "TIME", default_value = "10m", requires = "wait", value_parser = Span::of_call)]
     pub timeout: Span,
 }

@@ -20,22 +20,23 @@ use serde::Serialize;
 use std::path::PathBuf;
 use tokio::time::Instant;
 
-// The flags of `revoke` beyond `RevokeArgs`. A doc comment would replace the command's help.
+// The flags of `revoke` that `RevokeArgs` lacks. A doc comment here would replace the command's description.
 #[derive(Debug, Args)]
 pub struct RevokeFlags {
-    /// List the affected workloads, secrets and other records, and change nothing
+    /// List the affected workloads, secrets and other records without changing anything
     #[arg(long)]
     pub dry_run: bool,
-    /// Sign the affected workloads and secrets with your keys, so that they keep working; also after the revocation
+    /// Re-sign the affected workloads and secrets with your keys so that they keep working; can also be used after the
+    /// key was revoked
     #[arg(long)]
     pub resign: bool,
-    /// The operator key that takes over the records [default: operator.key of the state directory]
+    /// Operator key file for signing the replacement records [default: operator.key in the state directory]
     #[arg(long, value_name = "FILE")]
     pub operator_key: Option<PathBuf>,
-    /// The publisher key that signs releases again [default: publisher.key of the state directory]
+    /// Publisher key file for re-signing releases [default: publisher.key in the state directory]
     #[arg(long, value_name = "FILE", requires = "resign")]
     pub key: Option<PathBuf>,
-    /// How long to wait for replicas of re-signed releases before revoking
+    /// Maximum time to wait for replicas of re-signed releases to start before revoking the key
     #[arg(long, value_name = "TIME", default_value = "60s", requires = "resign")]
     pub timeout: Span,
     #[command(flatten)]
@@ -80,7 +81,7 @@ impl Affected {
     }
 }
 
-/// Bars a key from the mesh permanently.
+/// Permanently revokes a key.
 pub async fn revoke(
     client: &Client,
     dir: &StateDir,
@@ -120,7 +121,7 @@ pub async fn revoke(
                     ))
                     .fix("fix that and repeat the command, or revoke without --resign"));
                 }
-                // Nothing that the key has done may block its revocation. This is tried again below.
+                // A record signed by the key must never block its revocation. `stop_remaining` retries it.
                 Err(failure) => affected.error = Some(failure.message().to_owned()),
             }
         }
@@ -162,7 +163,7 @@ async fn subject(client: &Client, text: &str) -> Result<(PublicKey, Option<NodeV
     Ok((key, nodes.into_iter().find(|node| PublicKey::from(node.id) == key)))
 }
 
-/// None from a released node.
+/// Fetches the report on a key. Returns `None` if the node's version lacks this endpoint.
 pub(super) async fn report_on(client: &Client, key: PublicKey) -> Result<Option<KeyReport>, Failure> {
     match client.get(&format!("/v1/keys/{key}")).await {
         Err(ClientError::Refused(error)) if error.status == StatusCode::NOT_FOUND => Ok(None),
@@ -170,7 +171,7 @@ pub(super) async fn report_on(client: &Client, key: PublicKey) -> Result<Option<
     }
 }
 
-/// Fails before any workload is stopped if the root keys cannot sign the revocation.
+/// Checks that the root keys can sign the revocation, before any workload is stopped.
 async fn check_roots(
     client: &Client,
     dir: &StateDir,
@@ -189,7 +190,7 @@ async fn check_roots(
     verified.map(drop).map_err(|e| Failure::new(e).fix("give the mesh's root keys with --root-key"))
 }
 
-/// The revocation stops the replicas of the old releases, so their successors get time to start.
+/// Waits for the re-signed replicas to start, because the revocation stops those of the old releases.
 async fn until_restarted(client: &Client, workloads: &[(WorkloadName, u64)], timeout: Span) {
     let deadline = Instant::now() + timeout.0;
     for (name, generation) in workloads {
@@ -200,7 +201,7 @@ async fn until_restarted(client: &Client, workloads: &[(WorkloadName, u64)], tim
     }
 }
 
-/// Replaces the records that the key signed while the command ran, and those that failed before.
+/// Replaces records that the key signed while the command ran, and retries replacements that failed earlier.
 async fn stop_remaining(
     client: &Client,
     key: PublicKey,
