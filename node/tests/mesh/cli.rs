@@ -87,7 +87,12 @@ async fn a_deletion_holds(mesh: &Mesh, up: &[&str]) {
     let all: Vec<WorkloadView> = a.run(&["get", "--all", "-o", "json"]).await.json();
     assert!(all.len() == 1 && all[0].deleted, "{all:?}");
     assert_eq!(a.run(&["get", "-o", "json"]).await.json::<Vec<Value>>().len(), 0);
-    assert_eq!(web(a.ingress(), "hello.mesh", "/", "").await.unwrap().status, 404);
+    // A restarted node responds with 503 until its first reconciliation.
+    let status = until("the node has caught up", secs(30), async || {
+        Some(web(a.ingress(), "hello.mesh", "/", "").await.unwrap().status).filter(|status| *status != 503)
+    })
+    .await;
+    assert_eq!(status, 404);
     // Twice is once too often.
     assert!(a.run(&["delete", "hello"]).await.failed().contains("no workload is called hello"));
 }
