@@ -1,7 +1,8 @@
-//! What can be said on the command line.
+//! The commands and flags of the command line.
 
 mod compile;
 mod folder;
+mod help;
 mod job;
 pub(crate) mod line;
 mod network;
@@ -42,21 +43,21 @@ use std::path::PathBuf;
 #[derive(Debug, Parser)]
 #[command(name = "orbweave", version, max_term_width = 100)]
 pub struct Cli {
-    /// What every command takes.
+    /// Flags that apply to every command.
     #[command(flatten)]
     pub global: GlobalArgs,
-    /// What to do.
+    /// The subcommand.
     #[command(subcommand)]
     pub command: Command,
 }
 
-/// Where help shows what every command takes.
-const WHICH_NODE: &str = "Which node";
+/// The heading of the global flags in help.
+const WHICH_NODE: &str = "Node selection";
 
-/// What every command takes.
+/// Flags that apply to every command.
 #[derive(Debug, Args)]
 pub struct GlobalArgs {
-    /// The state directory [default: $XDG_STATE_HOME/orbweave or ~/.local/state/orbweave]
+    /// State directory [default: $XDG_STATE_HOME/orbweave or ~/.local/state/orbweave]
     #[arg(
         long,
         global = true,
@@ -66,7 +67,8 @@ pub struct GlobalArgs {
         help_heading = WHICH_NODE
     )]
     pub dir: Option<PathBuf>,
-    /// Ask a node's admin API on loopback instead of the socket; its token is admin.token of --dir or ORBWEAVE_TOKEN
+    /// Use the admin API on this loopback address instead of the socket, with the token in ORBWEAVE_TOKEN or in
+    /// admin.token of --dir
     #[arg(
         long,
         global = true,
@@ -79,7 +81,7 @@ pub struct GlobalArgs {
 }
 
 impl GlobalArgs {
-    /// A client of the node that is meant.
+    /// A client for the selected node.
     pub fn client(&self, dir: &StateDir) -> Result<Client, Failure> {
         let Some(address) = self.admin else { return Ok(Client::new(dir)) };
         let token = match std::env::var("ORBWEAVE_TOKEN") {
@@ -94,19 +96,19 @@ impl GlobalArgs {
     }
 }
 
-/// What can be done.
+/// The subcommands.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Found a mesh: its keys, its first document, and this node's certificate
+    /// Create a mesh, with its keys and its first node
     Init(InitArgs),
-    /// Run the node of the state directory
+    /// Start this node
     Up(UpArgs),
-    /// Join a mesh with a ticket and run the node
+    /// Join a mesh with a ticket, and start the node
     Join(JoinArgs),
-    /// Make tickets with which other nodes join
+    /// Create tickets that let other nodes join
     #[command(subcommand)]
     Ticket(TicketCommand),
-    /// Deploy the service that a manifest describes, or an application of several
+    /// Deploy a service or an application from a manifest
     Deploy(DeployArgs),
     /// Sign a release of a component
     Sign(SignArgs),
@@ -114,78 +116,78 @@ pub enum Command {
     Push(PushArgs),
     /// Delete workloads or applications
     Delete(DeleteArgs),
-    /// List the replicas of every workload and who holds them
+    /// List replicas and their nodes
     Ps(PsArgs),
-    /// List the workloads
+    /// List workloads
     Get(GetArgs),
-    /// List the nodes
+    /// List nodes
     Nodes(ListArgs),
-    /// List the zones
+    /// List zones
     Zones(ListArgs),
-    /// List the messages that wait on this node, and where they go
+    /// List the messages queued on this node, and their destinations
     Messages(ListArgs),
-    /// Tell all about a workload or a node, and why it runs where it does
+    /// Show the details of a workload or a node
     Describe(DescribeArgs),
-    /// Tell why a replica is where it is, or nowhere
+    /// Explain where a replica was placed, or why it was not
     Why(WhyArgs),
-    /// Tell what deploying a manifest would change; exits with 0 for nothing, 1 for something, 255 for an error
+    /// Preview a deploy; exits with 0 for no changes, 1 for changes, 255 on error
     Plan(PlanArgs),
     /// Change the number of replicas of a workload
     Scale(ScaleArgs),
     /// Show or replace the voters of a store or of exclusive work
     Voters(VotersArgs),
-    /// Follow a change, stop it, go on with it, or take it back
+    /// Watch, pause, resume or undo an update
     #[command(subcommand)]
     Rollout(RolloutCommand),
-    /// List or set what all workloads of a namespace together may have
+    /// List, set or remove the resource quotas of namespaces
     #[command(subcommand)]
     Quota(QuotaCommand),
-    /// Set, list or delete the secrets that manifests name
+    /// Set, list or delete secrets
     #[command(subcommand)]
     Secret(SecretCommand),
-    /// List where a workload keeps its data, or change that while it runs
+    /// List or change the providers of a workload's stores
     #[command(subcommand)]
     Provider(ProviderCommand),
-    /// Run components to their end, over all nodes, and see what came of it
+    /// Run batch jobs and get their results
     #[command(subcommand)]
     Job(JobCommand),
-    /// Take a node out of service: it takes nothing new
+    /// Stop placing new work on a node
     Cordon(CordonArgs),
-    /// Take a node out of service, and move its replicas, messages and data to other nodes
+    /// Cordon a node, and move its replicas, messages and data to other nodes
     Drain(DrainArgs),
-    /// Take a node back into service
+    /// Return a cordoned or drained node to service
     Uncordon(CordonArgs),
-    /// Bar a node or a key from the mesh, for ever
+    /// Permanently ban a node or a key from the mesh
     Revoke(RevokeArgs),
-    /// Let a key publish releases, operate workloads or admit nodes
+    /// Allow a key to publish releases, operate workloads or admit nodes
     Grant(GrantArgs),
-    /// Call an exported function; arguments and result are in WAVE
+    /// Call an exported function, with arguments and result in WAVE syntax
     Call(CallArgs),
-    /// Print what a workload wrote, wherever it runs, or all on this node
+    /// Print a workload's logs, or all logs of this node
     Logs(LogsArgs),
-    /// Print what happened to a workload, wherever it runs, or all on this node
+    /// Print a workload's events, or all events of this node
     Events(EventsArgs),
-    /// Show the mesh in a browser: print the address of the node's dashboard, and open it on a desktop
+    /// Print the dashboard's address, and open it in a browser
     Ui(UiArgs),
-    /// Tell how this node is: where it listens, which others it sees, and what it offers
+    /// Show this node's addresses, peers, capacity and problems
     Status(ListArgs),
-    /// Find out what keeps the node from taking part, and what mends it; exits with 1 if something is wrong
+    /// Diagnose problems and suggest fixes; exits with 1 if it finds any
     Doctor(ListArgs),
-    /// Write down for somebody who helps how the node is, without any secret
+    /// Create a diagnostic report that contains no secrets
     SupportBundle(SupportBundleArgs),
-    /// Stop the node
+    /// Stop this node
     Down,
-    /// Show a mesh of five nodes on this machine that loses some of them
+    /// Run a demo of clouds, ground stations and satellites on this machine
     Demo(DemoArgs),
     /// Print the JSON Schema of manifests
     Schema {
-        /// Of which kind
+        /// Kind of manifest
         #[arg(value_enum, default_value_t)]
         kind: SchemaOf,
     },
-    /// Print a script that completes commands in a shell: source <(orbweave completion bash)
+    /// Print a shell completion script: source <(orbweave completion bash)
     Completion {
-        /// Which shell
+        /// Shell
         shell: Shell,
     },
 }
@@ -193,16 +195,16 @@ pub enum Command {
 /// `init`
 #[derive(Debug, Args)]
 pub struct InitArgs {
-    /// What the mesh is called
+    /// Name of the mesh
     #[arg(value_name = "NAME")]
     pub mesh: WorkloadName,
-    /// What this node is called [default: the host's name]
+    /// Name of this node [default: the host name]
     #[arg(long, value_name = "NAME")]
     pub name: Option<WorkloadName>,
-    /// The longest partition that the mesh plans for
+    /// Longest network partition that the mesh must tolerate
     #[arg(long, value_name = "TIME", default_value = "7d")]
     pub partition: Span,
-    /// How to say what was made
+    /// Output format
     #[command(flatten)]
     pub output: OutputArg,
 }
@@ -210,16 +212,16 @@ pub struct InitArgs {
 /// `up`
 #[derive(Debug, Args)]
 pub struct UpArgs {
-    /// Run in the background, with what it writes in node.log of the state directory
+    /// Run in the background, and log to node.log in the state directory
     #[arg(short = 'd', long)]
     pub detach: bool,
     /// Set by `up -d` on the process that it starts
     #[arg(long, hide = true, conflicts_with = "detach")]
     pub detached: bool,
-    /// Put the store (state.redb) aside, for this start alone, and begin with an empty one: for one that is damaged
+    /// Rename a damaged database (state.redb) and start with an empty one; this flag is not saved
     #[arg(long)]
     pub fresh_store: bool,
-    /// What the node is and where it listens.
+    /// The node's settings.
     #[command(flatten)]
     pub node: NodeArgs,
 }
@@ -227,17 +229,17 @@ pub struct UpArgs {
 /// `join`
 #[derive(Debug, Args)]
 pub struct JoinArgs {
-    /// The ticket, from `orbweave ticket create` on a member
+    /// Ticket, from `orbweave ticket create` on a member
     #[arg(value_name = "TICKET")]
     pub ticket: Ticket,
-    /// What this node is called [default: the host's name]
+    /// Name of this node [default: the host name]
     #[arg(long, value_name = "NAME")]
     pub name: Option<WorkloadName>,
-    /// Join as a new node, with a new key: for a copy of another machine's disk, or a key that is lost. What belonged
-    /// to the former node is moved to former-ID in the state directory, and the settings stay
+    /// Join as a new node with a new key, after a disk was cloned or the key was lost. The former node's state moves
+    /// to former-ID in the state directory, and the settings are kept
     #[arg(long)]
     pub new_key: bool,
-    /// As of `up`.
+    /// The flags of `up`.
     #[command(flatten)]
     pub up: UpArgs,
 }
@@ -245,20 +247,20 @@ pub struct JoinArgs {
 /// `ticket`
 #[derive(Debug, Subcommand)]
 pub enum TicketCommand {
-    /// Make a ticket: whoever has it may join until it is used up or over
+    /// Create a ticket; anyone who has it can join until it is used up or expires
     Create(TicketCreateArgs),
 }
 
 /// `ticket create`
 #[derive(Debug, Args)]
 pub struct TicketCreateArgs {
-    /// How many nodes may join with it
+    /// Number of nodes that may join with it
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1_024))]
     pub uses: u32,
-    /// How long it lasts
+    /// Time until it expires
     #[arg(long, value_name = "TIME", default_value = "1h")]
     pub ttl: Span,
-    /// How to print it
+    /// Output format
     #[command(flatten)]
     pub output: OutputArg,
 }
@@ -266,45 +268,44 @@ pub struct TicketCreateArgs {
 /// `sign`
 #[derive(Debug, Args)]
 pub struct SignArgs {
-    /// The component's `.wasm` file, or its image in a registry: registry.example/team/app:1.2
+    /// Component's `.wasm` file, or its image in a registry: registry.example/team/app:1.2
     pub component: PathBuf,
-    /// The name of the component
+    /// Name of the component
     #[arg(long)]
     pub name: WorkloadName,
-    /// Its version
+    /// Version of the component
     #[arg(long = "version", id = "release_version", value_name = "VERSION")]
     pub version: String,
-    /// Where to write the release
+    /// File to write the release to
     #[arg(short, long = "out", value_name = "FILE")]
     pub out: PathBuf,
-    /// The publisher's key [default: publisher.key of the state directory]
+    /// Publisher's key [default: publisher.key of the state directory]
     #[arg(long, value_name = "FILE")]
     pub key: Option<PathBuf>,
-    /// How long the release may be deployed
+    /// Time until the release can no longer be deployed
     #[arg(long, value_name = "TIME", default_value = "365d")]
     pub expires: Span,
-    /// The one mesh that it is for [default: any that trusts the publisher]
+    /// Restrict the release to this mesh [default: any mesh that trusts the publisher]
     #[arg(long, value_name = "MESHID")]
     pub mesh: Option<MeshId>,
-    /// A folder or a file that travels with it, as `uses.files` of the manifest names it, such as /assets=./assets; may be
-    /// repeated
+    /// Include a file or directory that `uses.files` of the manifest names, such as /assets=./assets; may be repeated
     #[arg(long = "file", value_name = "PATH=FILE")]
     pub files: Vec<AssetArg>,
-    /// How registries are asked.
+    /// Registry options.
     #[command(flatten)]
     pub registries: RegistryArgs,
 }
 
-/// How registries are asked: of each command that reads components or pushes them.
+/// Registry options of the commands that pull or push components.
 #[derive(Debug, Args)]
 pub struct RegistryArgs {
-    /// Ask this registry over HTTP instead of HTTPS, as those on this machine always are; may be given several times
+    /// Use HTTP instead of HTTPS for this registry (not needed for localhost); may be repeated
     #[arg(long, value_name = "REGISTRY")]
     plain_http: Vec<String>,
 }
 
 impl RegistryArgs {
-    /// Those that speak plain HTTP.
+    /// The registries that use plain HTTP.
     pub fn plain(&self) -> PlainHttp {
         PlainHttp(self.plain_http.iter().map(|registry| registry.to_lowercase()).collect())
     }
@@ -313,24 +314,24 @@ impl RegistryArgs {
 /// `push`
 #[derive(Debug, Args)]
 pub struct PushArgs {
-    /// The component's `.wasm` file
+    /// Component's `.wasm` file
     #[arg(value_name = "FILE")]
     pub component: PathBuf,
-    /// Where to: registry.example/team/app:1.2
+    /// Destination, such as registry.example/team/app:1.2
     #[arg(value_name = "REFERENCE")]
     pub reference: String,
-    /// What the image says of itself, beside what the component does: org.opencontainers.image.version=1.2
+    /// Add an annotation to the image, such as org.opencontainers.image.version=1.2; may be repeated
     #[arg(long = "annotation", value_name = "KEY=VALUE", value_parser = pair)]
     pub annotations: Vec<(String, String)>,
-    /// How registries are asked.
+    /// Registry options.
     #[command(flatten)]
     pub registries: RegistryArgs,
-    /// How to say what was pushed
+    /// Output format
     #[command(flatten)]
     pub output: OutputArg,
 }
 
-/// `KEY=VALUE`, of which the key is not empty.
+/// Parses `KEY=VALUE`. The key must not be empty.
 fn pair(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((key, value)) if !key.is_empty() => Ok((key.to_owned(), value.to_owned())),
@@ -344,21 +345,21 @@ pub struct DeleteArgs {
     /// Workloads, applications, or shared stores (shared:NAME[.NAMESPACE], with --data)
     #[arg(required_unless_present = "file", value_name = "NAME", value_parser = SharedName::parse_owner)]
     pub names: Vec<WorkloadName>,
-    /// What this manifest describes, as it was deployed
+    /// Delete the workloads of this manifest
     #[arg(short, long, value_name = "FILE", conflicts_with = "names")]
     pub file: Option<PathBuf>,
-    /// Delete what its stores in the mesh hold, too, for good
+    /// Also permanently delete the data in its mesh stores
     #[arg(long)]
     pub data: bool,
-    /// The operator's key [default: operator.key of the state directory]
+    /// Operator's key [default: operator.key of the state directory]
     #[arg(long, value_name = "FILE")]
     pub operator_key: Option<PathBuf>,
 }
 
-/// A command that only lists.
+/// The flags of a listing command.
 #[derive(Debug, Args)]
 pub struct ListArgs {
-    /// How to list
+    /// Output format
     #[command(flatten)]
     pub output: OutputArg,
 }
@@ -366,13 +367,13 @@ pub struct ListArgs {
 /// `ui`
 #[derive(Debug, Args)]
 pub struct UiArgs {
-    /// Let the page also make join tickets and call functions; without it, it only shows
+    /// Allow the dashboard to create tickets and call functions; by default it is read-only
     #[arg(long)]
     pub may_change: bool,
     /// Only print the address
     #[arg(long)]
     pub no_open: bool,
-    /// How to print the address
+    /// Output format
     #[command(flatten)]
     pub output: OutputArg,
 }
@@ -380,9 +381,9 @@ pub struct UiArgs {
 /// `ps`
 #[derive(Debug, Args)]
 pub struct PsArgs {
-    /// Only of this workload or application
+    /// List only the replicas of this workload or application
     pub name: Option<WorkloadName>,
-    /// How to list
+    /// Output format
     #[command(flatten)]
     pub output: OutputArg,
 }
@@ -390,15 +391,15 @@ pub struct PsArgs {
 /// `support-bundle`
 #[derive(Debug, Args)]
 pub struct SupportBundleArgs {
-    /// Where to write it; nothing is overwritten [default: orbweave-support-TIME.txt in this folder]
+    /// File to create; it must not exist [default: orbweave-support-TIME.txt]
     #[arg(value_name = "FILE")]
     pub file: Option<PathBuf>,
 }
 
-/// How to print a result.
+/// The `--output` flag.
 #[derive(Debug, Clone, Copy, Args)]
 pub struct OutputArg {
-    /// How to print it: text, or json for programs
+    /// Output format: text or json
     #[arg(
         short = 'o',
         long = "output",
@@ -412,12 +413,12 @@ pub struct OutputArg {
 /// `get`
 #[derive(Debug, Args)]
 pub struct GetArgs {
-    /// Only this workload
+    /// Show only this workload
     pub name: Option<WorkloadName>,
-    /// Deleted ones too
+    /// Include deleted workloads
     #[arg(short, long)]
     pub all: bool,
-    /// How to list
+    /// Output format
     #[command(flatten)]
     pub output: OutputArg,
 }
@@ -425,12 +426,12 @@ pub struct GetArgs {
 /// `describe`
 #[derive(Debug, Args)]
 pub struct DescribeArgs {
-    /// A workload, or a node by name or by the beginning of its id
+    /// A workload, or a node by name or ID prefix
     pub name: String,
-    /// The name is a node's, even where a workload has it too
+    /// Describe the node, even if a workload has the same name
     #[arg(long)]
     pub node: bool,
-    /// How to print it
+    /// Output format
     #[command(flatten)]
     pub output: OutputArg,
 }
@@ -438,17 +439,17 @@ pub struct DescribeArgs {
 /// `call`
 #[derive(Debug, Args)]
 pub struct CallArgs {
-    /// The workload
+    /// Workload
     pub workload: WorkloadName,
-    /// The function: `name`, `interface.name` or `package:ns/interface.name`; without one, all of them are listed
+    /// Function: `name`, `interface.name` or `package:ns/interface.name`; omit it to list all functions
     pub function: Option<String>,
-    /// The arguments in WAVE, apart by commas: '"Ada", {x: 1, y: 2}'
+    /// Comma-separated arguments in WAVE syntax: '"Ada", {x: 1, y: 2}'
     #[arg(default_value = "", hide_default_value = true, allow_hyphen_values = true)]
     pub args: String,
-    /// The time that the call has
+    /// Timeout of the call
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = Span::of_call)]
     pub deadline: Span,
-    /// How to print the result
+    /// Output format
     #[command(flatten)]
     pub output: OutputArg,
 }
@@ -456,58 +457,58 @@ pub struct CallArgs {
 /// `logs`
 #[derive(Debug, Args)]
 pub struct LogsArgs {
-    /// Only this workload
+    /// Show only this workload
     pub workload: Option<WorkloadName>,
-    /// Only of the node that is asked, as without a workload: not of those that hold replicas too
+    /// Query only this node, not the other nodes that run the workload
     #[arg(long)]
     pub here: bool,
-    /// Go on as new lines come
+    /// Keep printing new lines
     #[arg(short, long)]
     pub follow: bool,
-    /// Only what was written so long ago or later, such as 5m
+    /// Show only lines newer than this, such as 5m
     #[arg(long, value_name = "TIME")]
     pub since: Option<Span>,
-    /// Of what was written before, only so many lines
+    /// Show only the last N existing lines
     #[arg(long, value_name = "N")]
     pub tail: Option<usize>,
-    /// Only what was written to this one: stdout or stderr
+    /// Show only this stream: stdout or stderr
     #[arg(long, value_enum, hide_possible_values = true)]
     pub stream: Option<GuestStream>,
-    /// Print the bytes as they were written, and nothing else: standard output to standard output, and standard error to standard error unless it alone is asked for with '--stream'
+    /// Print the guest's bytes without prefixes. Its stderr goes to stderr, unless '--stream' selects only that
     #[arg(long, conflicts_with = "format")]
     pub raw: bool,
-    /// How to print lines; JSON is one object a line
+    /// Output format; JSON has one object per line
     #[command(flatten)]
     pub output: OutputArg,
 }
 
-/// Where a guest writes to.
+/// An output stream of a guest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum GuestStream {
-    /// Its standard output
+    /// Standard output
     Stdout,
-    /// Its standard error
+    /// Standard error
     Stderr,
 }
 
 /// `events`
 #[derive(Debug, Args)]
 pub struct EventsArgs {
-    /// Only about this workload
+    /// Show only this workload
     pub workload: Option<WorkloadName>,
-    /// Only of the node that is asked, as without a workload: not of those that hold replicas too
+    /// Query only this node, not the other nodes that run the workload
     #[arg(long)]
     pub here: bool,
-    /// Go on as things happen
+    /// Keep printing new events
     #[arg(short, long)]
     pub follow: bool,
-    /// Only what happened so long ago or later, such as 5m
+    /// Show only events newer than this, such as 5m
     #[arg(long, value_name = "TIME")]
     pub since: Option<Span>,
-    /// Of what happened before, only so many events
+    /// Show only the last N existing events
     #[arg(long, value_name = "N")]
     pub tail: Option<usize>,
-    /// How to print events; JSON is one object a line
+    /// Output format; JSON has one object per line
     #[command(flatten)]
     pub output: OutputArg,
 }
@@ -515,16 +516,16 @@ pub struct EventsArgs {
 /// `demo`
 #[derive(Debug, Clone, Args)]
 pub struct DemoArgs {
-    /// Play it to its end without a page or clicks, and end with one line of JSON
+    /// Run the whole demo without a browser, and print the result as one line of JSON
     #[arg(long)]
     pub headless: bool,
-    /// The short demo: five nodes, two of which fail under load
+    /// Run the short demo: five nodes, two of which fail under load
     #[arg(long, conflicts_with = "headless")]
     pub quick: bool,
-    /// The short demo, which ends with one line of JSON
+    /// Run the short demo, and print the result as one line of JSON
     #[arg(long)]
     pub json: bool,
-    /// Leave the nodes running, and tell how to reach them; without --headless those of the short demo
+    /// Leave the nodes running, and print how to reach them; without --headless this runs the short demo
     #[arg(long)]
     pub keep: bool,
 }

@@ -47,6 +47,7 @@ mod support;
 mod swaps;
 mod toolchains;
 mod trust;
+mod tutorial;
 mod uses;
 mod why;
 mod wire;

@@ -25,9 +25,7 @@ pub(crate) fn command() -> clap::Command {
         .mut_subcommand("drain", with::<super::DrainFlags>)
         .mut_subcommand("revoke", with::<crate::trust::RevokeFlags>)
         .mut_subcommand("voters", with::<super::VotersFlags>);
-    let after_voters = released.find_subcommand("voters").map_or(0, clap::Command::get_display_order);
-    keeping_about(released, AddedCommand::augment_subcommands)
-        .mut_subcommand("store", |store| store.display_order(after_voters))
+    super::help::with_groups(keeping_about(released, AddedCommand::augment_subcommands))
 }
 
 /// Adds the flags `F` to a subcommand.

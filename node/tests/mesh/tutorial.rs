@@ -1,0 +1,56 @@
+//! Runs the commands of the tutorial, and compares their output with the one that it shows.
+
+use crate::support::{Mesh, ORBWEAVE, secs, turn};
+use std::path::Path;
+use std::process::Stdio;
+
+const TUTORIAL: &str = include_str!("../../../docs/TUTORIAL.md");
+const PORTS: [&str; 4] = ["8080", "8084", "8088", "8092"];
+/// Precedes the output of each block of commands.
+const SEPARATOR: &str = "--- next block ---";
+
+/// The blocks of commands, each with the text that its output must end with.
+fn steps() -> Vec<(&'static str, &'static str)> {
+    let mut steps = Vec::new();
+    for block in TUTORIAL.split("```").skip(1).step_by(2) {
+        match block.split_once('\n').unwrap() {
+            ("sh", commands) => steps.push((commands, "")),
+            ("text", output) => steps.last_mut().unwrap().1 = output,
+            (language, _) => panic!("a block in {language:?}"),
+        }
+    }
+    steps
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_commands_of_the_tutorial_work_as_it_says() {
+    let _turn = turn().await;
+    let mesh = Mesh::prepare(&[("a", &[]), ("b", &[]), ("c", &[]), ("d", &[])]);
+    let (root, steps) = (mesh.root.path(), steps());
+    let script: Vec<String> =
+        steps.iter().map(|(commands, _)| format!("echo '{SEPARATOR}'\n{commands}")).collect();
+    // Through variables, so that no replacement contains the text of a later one.
+    let script =
+        PORTS.iter().fold(script.concat(), |script, port| script.replace(port, &format!("$PORT_{port}")));
+    let stop = r#"trap 'for node in a b c d; do orbweave --dir $WORK/$node down || true; done >&2' EXIT"#;
+    let script = format!("{stop}\n{}", script.replace("/tmp/tutorial", "$WORK"));
+    let path =
+        format!("{}:{}", Path::new(ORBWEAVE).parent().unwrap().display(), std::env::var("PATH").unwrap());
+
+    let mut shell = tokio::process::Command::new("bash");
+    shell.args(["-euxc", &script]).current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join(".."));
+    shell.envs(
+        PORTS.iter().zip(&mesh.nodes).map(|(port, node)| (format!("PORT_{port}"), node.port.to_string())),
+    );
+    shell.env("WORK", root.join("tutorial")).env("XDG_CACHE_HOME", root.join("cache"));
+    shell.env("PATH", path).env("no_proxy", "127.0.0.1").env_remove("ORBWEAVE_ADMIN");
+    let output = shell.stdin(Stdio::null()).kill_on_drop(true).output();
+    let output = tokio::time::timeout(secs(600), output).await.unwrap().unwrap();
+
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success(), "{stdout}\n{}", String::from_utf8_lossy(&output.stderr));
+    assert_eq!(stdout.matches(SEPARATOR).count(), steps.len());
+    for (printed, (commands, expected)) in stdout.split(SEPARATOR).skip(1).zip(steps) {
+        assert!(printed.trim_end().ends_with(expected.trim_end()), "{commands}\nprinted {printed}");
+    }
+}
