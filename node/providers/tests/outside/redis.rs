@@ -216,8 +216,11 @@ async fn a_connection_that_nobody_uses_makes_room_for_another_workload() {
     tokio::spawn(async move {
         while let Ok((mut stream, _)) = listener.accept().await {
             tokio::spawn(async move {
-                while stream.read(&mut [0; 1_024]).await.is_ok_and(|len| len > 0) {
-                    stream.write_all(b"$-1\r\n").await.unwrap();
+                let mut request = [0; 1_024];
+                while let Ok(len @ 1..) = stream.read(&mut request).await {
+                    let is_get = String::from_utf8_lossy(&request[..len]).contains("GET");
+                    let reply = if is_get { "$-1\r\n" } else { "-ERR unknown\r\n" };
+                    stream.write_all(reply.as_bytes()).await.unwrap();
                 }
             });
         }
