@@ -100,6 +100,8 @@ async fn objects_follow_their_voters_even_during_an_upload() {
     // A deleted workload's objects move too, and the replaced voter frees its disk.
     fleet["n1"].up().await;
     fleet.join("n4", &[]).await;
+    // Until the restarted node has reconnected, the others know of no spare, and a drain leaves two copies.
+    fleet.until_connected().await;
     fleet["n1"].run(&["delete", "objects"]).await.ok();
     fleet.drain("n1", &[]).await.ok();
     assert_eq!(files(&fleet["n4"]), 2);

@@ -46,6 +46,19 @@ impl Fleet {
         self.until_seen(name).await;
     }
 
+    /// Waits until all running nodes see one another alive.
+    pub async fn until_connected(&self) {
+        for asked in self.running() {
+            until(&format!("{} sees all nodes", asked.name), CHANGE_TIMEOUT, async || {
+                let nodes: Vec<NodeView> = asked.get("/v1/nodes/everywhere").await;
+                let is_alive =
+                    |name: &str| nodes.iter().any(|n| n.name == name && n.state == NodeState::Alive);
+                self.running().all(|node| is_alive(&node.name)).then_some(())
+            })
+            .await;
+        }
+    }
+
     /// Waits until the first running node and this one see each other alive.
     pub async fn until_seen(&self, name: &str) {
         let other = self.running().find(|node| node.name != name).unwrap();
