@@ -1,5 +1,5 @@
-//! Who asks a registry: credentials of Docker or Podman, exchanged for a token where the registry
-//! wants one. They are looked up once a registry asks, and never shown.
+//! Registry authentication with Docker or Podman credentials, exchanged for a token if the registry requires
+//! one. Credentials are read at the first challenge, and never printed.
 
 use super::super::reference::Reference;
 use super::exchange::{ExchangeError, execute};
