@@ -1,12 +1,16 @@
-//! Golden files: the bytes of every wire type, pinned. For tests alone.
+//! Test support: golden files that pin the bytes of every wire type, and reports of [skipped](skip()) tests.
 //!
-//! A change of such a file is a change of the protocol: nodes of the version before must
-//! still read what is written now. `UPDATE_GOLDEN=1` writes the files anew.
+//! Changing a golden file changes the protocol: nodes of earlier releases must still be able to read the new
+//! bytes. `UPDATE_GOLDEN=1` rewrites the files.
 //!
 //! ```
 //! let bytes = orbweave_golden::pinned_in(env!("CARGO_MANIFEST_DIR"), "example", b"\x01\x02");
 //! assert_eq!(bytes, [1, 2]);
 //! ```
+
+mod skip;
+
+pub use skip::{require_program, skip};
 
 use data_encoding::HEXLOWER;
 use std::path::Path;

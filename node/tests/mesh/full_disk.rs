@@ -20,7 +20,7 @@ fn may_mount() -> bool {
     let mounted = Command::new("unshare").args(["-Urm", "mount", "-t", "tmpfs", "none", "/tmp"]).output();
     let may = mounted.is_ok_and(|output| output.status.success());
     if !may {
-        eprintln!("skipped: this machine lets nobody mount a disk of his own");
+        orbweave_golden::skip("`unshare`, and permission to mount a tmpfs in a user namespace");
     }
     may
 }

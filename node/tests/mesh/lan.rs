@@ -64,7 +64,7 @@ async fn two_nodes_on_a_local_network_need_no_address() {
     let _turn = turn().await;
     let lan = match Lan::new("mdns") {
         Ok(lan) => lan,
-        Err(why) => return println!("SKIPPED, nothing was tested: {why}"),
+        Err(why) => return orbweave_golden::skip(&format!("root, and the Debian package iproute2 ({why})")),
     };
     let mut mesh = Mesh::prepare(&[("n1", &[]), ("n2", &[])]);
     mesh.nodes[0].run(&["init", "lan", "--name", "n1"]).await.ok();
@@ -99,7 +99,7 @@ async fn the_ingress_accepts_both_ip_versions_by_default_even_with_bindv6only() 
     let _turn = turn().await;
     let lan = match Lan::new("dual") {
         Ok(lan) => lan,
-        Err(why) => return println!("SKIPPED, nothing was tested: {why}"),
+        Err(why) => return orbweave_golden::skip(&format!("root, and the Debian package iproute2 ({why})")),
     };
     let namespace = &lan.names[0];
     ip(&format!("netns exec {namespace} sysctl -qw net.ipv6.bindv6only=1")).unwrap();

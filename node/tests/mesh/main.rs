@@ -19,6 +19,7 @@ mod failover;
 mod files;
 mod front;
 mod full_disk;
+mod guides;
 mod http;
 mod jobs;
 mod kills;

@@ -4,7 +4,6 @@ use crate::support::{Keys, Mesh, Node, Said, component, now_ms, secs, turn, unti
 use orbweave_core::workload::{WorkloadOptions, WorkloadSpec};
 use orbweave_model::{Hlc, Wall};
 use orbweave_state::record::{Record, RecordKind};
-use std::path::PathBuf;
 use std::time::Duration;
 
 const TIMEOUT: Duration = secs(60);
@@ -195,11 +194,9 @@ async fn kept_data_holds_its_name_until_it_is_deleted_too() {
 
 /// `ORBWEAVE_RELEASED` names the program of a release that has stores.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the program of a release in ORBWEAVE_RELEASED; .ci/night builds it"]
 async fn a_released_node_runs_no_user_of_a_shared_store() {
-    let Some(released) = std::env::var_os("ORBWEAVE_RELEASED").map(PathBuf::from) else {
-        eprintln!("skipped: ORBWEAVE_RELEASED names no released program");
-        return;
-    };
+    let released = crate::support::released_program();
     let _turn = turn().await;
     let mut mesh = Mesh::prepare(&[("n1", &[]), ("n2", &[]), ("old", &[])]);
     mesh.nodes[2].program = released;

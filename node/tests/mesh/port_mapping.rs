@@ -130,7 +130,11 @@ async fn a_node_behind_the_router_can_be_joined(name: &str, protocols: &str, por
     let _turn = turn().await;
     let mut network = match Network::new(name) {
         Ok(network) => network,
-        Err(why) => return println!("SKIPPED, nothing was tested: {why}"),
+        Err(why) => {
+            return orbweave_golden::skip(&format!(
+                "root, and the Debian packages iproute2, nftables and miniupnpd-nftables ({why})"
+            ));
+        }
     };
     let [home, _, outside] = network.names();
     let mut mesh = Mesh::prepare(&[("home", &["--no-mdns", "--port-mapping"]), ("outside", &["--no-mdns"])]);

@@ -43,15 +43,9 @@ impl Registry {
         std::fs::write(&file, config.to_string()).unwrap();
         let log = std::fs::File::create(folder.join("log")).unwrap();
         let mut command = Command::new("docker-registry");
-        let started = command.arg("serve").arg(&file).stdout(Stdio::null()).stderr(log).spawn();
-        let process = match started {
-            Ok(process) => process,
-            Err(e) if std::env::var_os("CI").is_none() => {
-                println!("SKIPPED, nothing was tested: docker-registry: {e}");
-                return None;
-            }
-            Err(e) => panic!("docker-registry: {e}; install it with `apt-get install docker-registry`"),
-        };
+        command.arg("serve").arg(&file).stdout(Stdio::null()).stderr(log);
+        let process =
+            orbweave_golden::require_program("docker-registry").then(|| command.spawn().unwrap())?;
         let registry = Self { process, host };
         let address: std::net::SocketAddr = registry.host.parse().unwrap();
         until("an answer of the registry", secs(20), async || {

@@ -6,7 +6,7 @@ use crate::support::{
 };
 use orbweave_node::api::job::{JobState, JobView};
 use orbweave_node::api::types::QuotaView;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -111,14 +111,12 @@ async fn mixed(released: &Path, old_ones: [usize; 2]) {
     eprintln!("{round} rounds, {counted} counted");
 }
 
-/// `ORBWEAVE_RELEASED=PROGRAM cargo test --release --workspace --test mesh -- one_mesh_with_released`
+/// `ORBWEAVE_RELEASED=PROGRAM cargo test --release --workspace --test mesh -- --ignored one_mesh_with_released`
 /// takes ten minutes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the program of a release in ORBWEAVE_RELEASED; .ci/night builds it"]
 async fn new_nodes_work_in_one_mesh_with_released_ones() {
-    let Some(released) = std::env::var_os("ORBWEAVE_RELEASED").map(PathBuf::from) else {
-        eprintln!("skipped: ORBWEAVE_RELEASED names no released program");
-        return;
-    };
+    let released = crate::support::released_program();
     let _turn = turn_alone().await;
     mixed(&released, [0, 2]).await;
     mixed(&released, [1, 3]).await;
@@ -189,11 +187,9 @@ async fn the_stores_of_414e7c5_open_whole_and_heal() {
 
 /// `ORBWEAVE_RELEASED` names the program of 414e7c5.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the program of a release in ORBWEAVE_RELEASED; .ci/night builds it"]
 async fn voters_of_a_release_are_reported_as_too_old_and_replaced_by_hand() {
-    let Some(released) = std::env::var_os("ORBWEAVE_RELEASED").map(PathBuf::from) else {
-        eprintln!("skipped: ORBWEAVE_RELEASED names no released program");
-        return;
-    };
+    let released = crate::support::released_program();
     let _turn = turn().await;
     let mut fleet = Fleet { mesh: Mesh::prepare(&[("new", &[]), ("old1", &[]), ("old2", &[])]) };
     fleet["old1"].program.clone_from(&released);

@@ -21,9 +21,9 @@ fn committed() -> PathBuf {
 pub fn built() -> Option<PathBuf> {
     let folder = std::env::var_os(FOLDER).map(PathBuf::from);
     if folder.is_none() {
-        let how = format!("run `{BUILD}`, and the test with {FOLDER}=DIR (the whole path)");
-        assert!(std::env::var_os("CI").is_none(), "{FOLDER} is not set: {how}");
-        eprintln!("skipped: to test what Python's and JavaScript's toolchains make, {how}");
+        orbweave_golden::skip(&format!(
+            "the large test components; run `{BUILD}`, and set {FOLDER} to the absolute path of DIR"
+        ));
     }
     folder
 }

@@ -30,9 +30,8 @@ impl Drop for S3 {
 impl S3 {
     pub fn start() -> Option<Self> {
         let Some(folder) = std::env::var_os("ORBWEAVE_TOOLCHAINS").map(PathBuf::from) else {
-            assert!(std::env::var_os("CI").is_none(), "ORBWEAVE_TOOLCHAINS is not set");
-            eprintln!(
-                "skipped: run components/toolchains/build DIR, and the test with ORBWEAVE_TOOLCHAINS=DIR"
+            orbweave_golden::skip(
+                "an S3 server; run `components/toolchains/build DIR`, and set ORBWEAVE_TOOLCHAINS=DIR",
             );
             return None;
         };

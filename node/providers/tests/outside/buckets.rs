@@ -2,9 +2,10 @@
 
 use crate::blobs::S3;
 use crate::container::{ALL, get, is_a_container, names, put};
-use crate::process::{Process, TestNode, free_port, is_installed, until};
+use crate::process::{Process, TestNode, free_port, until};
 use object_store::aws::{AwsAuthorizer, AwsCredential};
 use object_store::client::{HttpRequest, HttpRequestBody};
+use orbweave_golden::require_program;
 use orbweave_model::uses::{ContainerUse, Uses};
 use orbweave_wasm::Container;
 use std::sync::Arc;
@@ -54,7 +55,7 @@ async fn put_raw(server: &Process, path: &str) -> bool {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_real_server_is_reached_by_path_or_by_host_and_below_a_prefix() {
-    if !is_installed("weed") {
+    if !require_program("weed") {
         return;
     }
     let (server, node) = (seaweedfs().await, TestNode::new());

@@ -2,6 +2,7 @@
 
 use crate::names::{LOOPBACK, node_with};
 use crate::redis::sessions;
+use orbweave_golden::require_program;
 use orbweave_model::uses::{StoreUse, Uses};
 use orbweave_wasm::{Providers, Store};
 use std::io::{BufRead, BufReader, Write};
@@ -38,14 +39,7 @@ impl Nats {
         let mut server = Command::new("nats-server");
         server.args(["-js", "-a", "127.0.0.1", "-p", &port.to_string(), "--user", "me", "--pass", PASSWORD]);
         server.arg("-sd").arg(folder.path().join("data")).stderr(Stdio::null());
-        let process = match server.spawn() {
-            Ok(process) => process,
-            Err(_) if std::env::var_os("CI").is_none() => {
-                eprintln!("skipped: nats-server is not installed");
-                return None;
-            }
-            Err(error) => panic!("nats-server: {error}"),
-        };
+        let process = require_program("nats-server").then(|| server.spawn().unwrap())?;
         let nats = Self { process, port, folder };
         nats.make_bucket();
         Some(nats)

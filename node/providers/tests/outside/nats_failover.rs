@@ -1,13 +1,12 @@
 //! NATS as it is run in production: clusters, restarts, keys instead of passwords, permissions, TLS.
 
-use crate::process::{
-    Process, SOON, TestNode, all_keys, free_port, hosts, is_installed, until, writes_during,
-};
+use crate::process::{Process, SOON, TestNode, all_keys, free_port, hosts, until, writes_during};
 use crate::server::certificate;
 use async_nats::ConnectOptions;
 use data_encoding::BASE64URL_NOPAD;
 use futures::StreamExt;
 use nkeys::KeyPair;
+use orbweave_golden::require_program;
 use orbweave_wasm::Store;
 use serde_json::{Value, json};
 use std::sync::Arc;
@@ -95,7 +94,7 @@ async fn check(server: &Process, writes: &[crate::process::Write]) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restart_loses_and_repeats_no_write() {
-    if !is_installed("nats-server") {
+    if !require_program("nats-server") {
         return;
     }
     let (mut server, node) = (nats("").await, TestNode::new());
@@ -113,7 +112,7 @@ async fn a_restart_loses_and_repeats_no_write() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn writes_continue_at_an_announced_server_when_the_leader_dies() {
-    if !is_installed("nats-server") {
+    if !require_program("nats-server") {
         return;
     }
     let (mut servers, node) = (cluster("").await, TestNode::new());
@@ -138,7 +137,7 @@ async fn writes_continue_at_an_announced_server_when_the_leader_dies() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_announced_server_must_pass_the_policy() {
-    if !is_installed("nats-server") {
+    if !require_program("nats-server") {
         return;
     }
     let forbidden = tokio::net::TcpListener::bind("127.0.0.2:0").await.unwrap();
@@ -155,7 +154,7 @@ async fn an_announced_server_must_pass_the_policy() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_list_has_each_key_once_while_they_are_overwritten() {
-    if !is_installed("nats-server") {
+    if !require_program("nats-server") {
         return;
     }
     let (server, node) = (nats("").await, TestNode::new());
@@ -177,7 +176,7 @@ async fn a_list_has_each_key_once_while_they_are_overwritten() {
 
 #[tokio::test]
 async fn a_denied_write_fails_alone_and_a_user_logs_in_by_nkey() {
-    if !is_installed("nats-server") {
+    if !require_program("nats-server") {
         return;
     }
     let user = KeyPair::new_user();
@@ -205,7 +204,7 @@ fn jwt(issuer: &KeyPair, subject: &KeyPair, mut claims: Value) -> String {
 
 #[tokio::test]
 async fn a_user_logs_in_by_a_creds_file_over_tls() {
-    if !is_installed("nats-server") {
+    if !require_program("nats-server") {
         return;
     }
     let (operator, system, account, user) =
@@ -243,7 +242,7 @@ async fn a_user_logs_in_by_a_creds_file_over_tls() {
 /// Debian's server is too old to send error 10164, so a subscriber stands in for the stream.
 #[tokio::test]
 async fn a_swap_that_lost_a_race_is_retried() {
-    if !is_installed("nats-server") {
+    if !require_program("nats-server") {
         return;
     }
     let port = free_port();

@@ -19,16 +19,6 @@ pub const SOON: Duration = Duration::from_secs(10);
 /// A store must serve again so soon after its server does.
 const RESUMES_WITHIN: Duration = Duration::from_secs(5);
 
-/// Whether a program is installed. If not, the test is skipped, except in CI.
-pub fn is_installed(program: &str) -> bool {
-    let found = Command::new(program).arg("--help").output().is_ok();
-    assert!(found || std::env::var_os("CI").is_none(), "{program} is not installed");
-    if !found {
-        eprintln!("skipped: {program} is not installed");
-    }
-    found
-}
-
 /// A port below the ephemeral range, so that it is still free when a server restarts.
 pub fn free_port() -> u16 {
     static NEXT: AtomicU16 = AtomicU16::new(0);

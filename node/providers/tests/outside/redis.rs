@@ -1,6 +1,7 @@
 //! Redis, as Debian has it. Without `redis-server` these tests say so and are skipped.
 
 use crate::names::{LOOPBACK, node_with};
+use orbweave_golden::require_program;
 use orbweave_model::uses::{StoreUse, Uses};
 use orbweave_wasm::{Providers, Store};
 use std::path::Path;
@@ -40,14 +41,8 @@ impl Redis {
         let arguments =
             ["--bind", "127.0.0.1", "--port", &port_text, "--save", "", "--requirepass", PASSWORD];
         let mut server = Command::new("redis-server");
-        match server.args(arguments).current_dir(secrets.path()).stdout(Stdio::null()).spawn() {
-            Ok(process) => Some(Self { process, port, secrets }),
-            Err(_) if std::env::var_os("CI").is_none() => {
-                eprintln!("skipped: redis-server is not installed");
-                None
-            }
-            Err(error) => panic!("redis-server: {error}"),
-        }
+        server.args(arguments).current_dir(secrets.path()).stdout(Stdio::null());
+        require_program("redis-server").then(|| Self { process: server.spawn().unwrap(), port, secrets })
     }
 
     /// What a manifest says of it.

@@ -1,10 +1,9 @@
 //! Redis as it is run in production: restarts, replicas, Sentinel, cluster mode, restricted users.
 
-use crate::process::{
-    Process, SOON, TestNode, all_keys, free_port, hosts, is_installed, until, writes_during,
-};
+use crate::process::{Process, SOON, TestNode, all_keys, free_port, hosts, until, writes_during};
 use crate::server::certificate;
 use futures::FutureExt;
+use orbweave_golden::require_program;
 use orbweave_wasm::Store;
 use redis::FromRedisValue;
 use std::sync::Arc;
@@ -59,7 +58,7 @@ async fn survives(name: &str, store: &Arc<dyn Store>, lost_max: usize, fault: im
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_closed_connection_costs_no_request_and_a_restart_no_write() {
-    if !is_installed("redis-server") {
+    if !require_program("redis-server") {
         return;
     }
     let (mut server, node) = (redis("appendonly yes\nappendfsync always").await, TestNode::new());
@@ -84,7 +83,7 @@ async fn a_closed_connection_costs_no_request_and_a_restart_no_write() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn writes_follow_a_failover_that_leaves_the_connection_open() {
-    if !is_installed("redis-server") {
+    if !require_program("redis-server") {
         return;
     }
     let (servers, node) = (primary_and_replica().await, TestNode::new());
@@ -101,7 +100,7 @@ async fn writes_follow_a_failover_that_leaves_the_connection_open() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_server_that_refuses_only_writes_fails_until_a_write_succeeds() {
-    if !is_installed("redis-server") {
+    if !require_program("redis-server") {
         return;
     }
     let (server, node) = (redis("maxmemory 1").await, TestNode::new());
@@ -119,7 +118,7 @@ async fn a_server_that_refuses_only_writes_fails_until_a_write_succeeds() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_reader_returns_from_a_replica_to_the_primary() {
-    if !is_installed("redis-server") {
+    if !require_program("redis-server") {
         return;
     }
     let (mut primary, node) = (redis("").await, TestNode::new());
@@ -144,7 +143,7 @@ async fn sentinel(primary: &str, port: u16) -> Process {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn sentinels_lead_to_the_new_primary_when_the_old_one_hangs() {
-    if !is_installed("redis-server") {
+    if !require_program("redis-server") {
         return;
     }
     let ([primary, replica], node) = (primary_and_replica().await, TestNode::new());
@@ -167,7 +166,7 @@ async fn sentinels_lead_to_the_new_primary_when_the_old_one_hangs() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_promoted_replica_is_found_while_connecting_to_a_primary_that_hangs() {
-    if !is_installed("redis-server") {
+    if !require_program("redis-server") {
         return;
     }
     let (servers, node) = (primary_and_replica().await, TestNode::new());
@@ -183,7 +182,7 @@ async fn a_promoted_replica_is_found_while_connecting_to_a_primary_that_hangs() 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn writes_leave_a_primary_as_soon_as_sentinels_replace_it() {
-    if !is_installed("redis-server") {
+    if !require_program("redis-server") {
         return;
     }
     let ([primary, replica], node) = (primary_and_replica().await, TestNode::new());
@@ -234,7 +233,7 @@ async fn id(server: &Process) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_serves_all_operations_while_a_slot_moves_and_after_its_listed_node_dies() {
-    if !is_installed("redis-server") {
+    if !require_program("redis-server") {
         return;
     }
     let (mut servers, node) = (cluster(["127.0.0.1"; 3]).await, TestNode::new());
@@ -280,7 +279,7 @@ async fn a_cluster_serves_all_operations_while_a_slot_moves_and_after_its_listed
 
 #[tokio::test]
 async fn announced_addresses_must_pass_the_policy() {
-    if !is_installed("redis-server") {
+    if !require_program("redis-server") {
         return;
     }
     let node = TestNode::new();
@@ -298,7 +297,7 @@ async fn announced_addresses_must_pass_the_policy() {
 
 #[tokio::test]
 async fn a_user_without_scripts_swaps_and_logs_in_with_an_encoded_password_over_tls() {
-    if !is_installed("redis-server") {
+    if !require_program("redis-server") {
         return;
     }
     let (tls, file) = (free_port(), |name| certificate(name).display().to_string());

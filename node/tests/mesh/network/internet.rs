@@ -25,7 +25,10 @@ impl Internet {
     /// `None`, with a note, where the test does not run as root.
     pub fn new(test: &str) -> Option<Self> {
         if !rustix::process::geteuid().is_root() {
-            println!("SKIPPED, nothing was tested: it takes root to make network namespaces");
+            orbweave_golden::skip("root, to create network namespaces");
+            return None;
+        }
+        if !["ip", "nft", "curl", "tinyproxy"].into_iter().all(orbweave_golden::require_program) {
             return None;
         }
         let mut internet =

@@ -37,8 +37,9 @@ fn chromium() -> Option<PathBuf> {
         std::env::split_paths(&path).flat_map(|dir| programs.map(|name| dir.join(name))).find(|p| p.exists())
     });
     if found.is_none() {
-        assert!(std::env::var_os("CI").is_none(), "CI has no Chromium: install it");
-        eprintln!("skipped: it needs Chromium on the path, or {SETTING} with its place");
+        orbweave_golden::skip(&format!(
+            "the Debian package chromium, or the path of a Chromium in {SETTING}"
+        ));
     }
     found
 }

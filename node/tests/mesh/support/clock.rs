@@ -9,7 +9,7 @@ pub fn faketime() -> Option<PathBuf> {
         .map(|arch| PathBuf::from(format!("/usr/lib/{arch}-linux-gnu/faketime/libfaketimeMT.so.1")));
     let found = found.into_iter().find(|path| path.exists());
     if found.is_none() {
-        eprintln!("skipped: it needs libfaketime (Debian's package of that name)");
+        orbweave_golden::skip("the Debian package libfaketime");
     }
     found
 }

@@ -69,6 +69,11 @@ pub fn by_night() -> bool {
     std::env::var_os("ORBWEAVE_NIGHT").is_some()
 }
 
+/// Returns the path of an earlier release's program, from `ORBWEAVE_RELEASED`.
+pub fn released_program() -> PathBuf {
+    std::env::var_os("ORBWEAVE_RELEASED").expect("set ORBWEAVE_RELEASED to the program of a release").into()
+}
+
 /// So many seconds.
 pub const fn secs(n: u64) -> Duration {
     Duration::from_secs(n)

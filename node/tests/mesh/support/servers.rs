@@ -49,14 +49,9 @@ impl Server {
         let (port, folder) = (ports::four(), tempfile::tempdir().unwrap());
         let mut command = Command::new(program);
         command.args(flags).args(["--port", &port.to_string()]).current_dir(folder.path());
-        match command.stdout(Stdio::null()).stderr(Stdio::null()).spawn() {
-            Ok(process) => Some(Self { port, command, process, _folder: folder }),
-            Err(e) if std::env::var_os("CI").is_none() => {
-                println!("SKIPPED, nothing was tested: {program}: {e}");
-                None
-            }
-            Err(e) => panic!("{program}: {e}; install it with `apt-get install {program}`"),
-        }
+        command.stdout(Stdio::null()).stderr(Stdio::null());
+        let process = orbweave_golden::require_program(program).then(|| command.spawn().unwrap())?;
+        Some(Self { port, command, process, _folder: folder })
     }
 }
 

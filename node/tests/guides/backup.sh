@@ -1,0 +1,21 @@
+# shellcheck shell=bash disable=SC2034,SC2154
+page docs/BACKUP.md
+mesh a
+deploy_store shop '{ keyvalue: { default: mesh, carts: mesh } }'
+deploy_store archive '{ keyvalue: { old-carts: mesh } }'
+deploy_store source '{ keyvalue: { default: mesh } }'
+request source /user:7 -X PUT -d apples
+orbweave store export source - | orbweave store import shop/carts -
+
+# The component's keys start with a slash.
+placeholders[user:]=/user:
+doc 'orbweave store keys' user:7
+doc 'orbweave store get' apples
+doc 'orbweave store export shop shop'
+doc 'orbweave store export shop/carts'
+expect apples orbweave store get archive/old-carts /user:7
+
+mesh other
+deploy_store shop '{ keyvalue: { default: mesh, carts: mesh } }'
+doc 'orbweave store import'
+expect apples orbweave store get shop/carts /user:7

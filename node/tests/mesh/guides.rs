@@ -1,0 +1,62 @@
+//! Runs the commands of the README and the guides. Each page has a script in `tests/guides`.
+
+use crate::support::{ORBWEAVE, secs, turn};
+use crate::toolchains;
+use orbweave_golden::{require_program, skip};
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+fn scripts() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/guides")
+}
+
+async fn run_script(name: &str, programs: &[&str]) {
+    if !["ip", "curl", "python3"].iter().chain(programs).all(|program| require_program(program)) {
+        return;
+    }
+    if !Command::new("unshare").args(["-Urn", "true"]).output().is_ok_and(|output| output.status.success()) {
+        return skip("`unshare`, and permission to create user namespaces");
+    }
+    let _turn = turn().await;
+    let mut command = tokio::process::Command::new(scripts().join("run"));
+    command.arg(ORBWEAVE).arg(scripts().join(format!("{name}.sh"))).stdin(Stdio::null());
+    let output = tokio::time::timeout(secs(600), command.kill_on_drop(true).output()).await.unwrap().unwrap();
+    let (stdout, stderr) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    assert!(output.status.success(), "{stdout}\n{stderr}");
+}
+
+macro_rules! pages {
+    ($($name:ident),*) => {$(
+        #[tokio::test]
+        async fn $name() {
+            run_script(stringify!($name), &[]).await;
+        }
+    )*};
+}
+
+pages!(readme, backup, contacts, dashboard, jobs, links, secrets, stores, troubleshooting, zones);
+
+#[tokio::test]
+async fn registries() {
+    run_script("registries", &["docker-registry"]).await;
+}
+
+#[tokio::test]
+async fn providers() {
+    if toolchains::built().is_some() {
+        run_script("providers", &["redis-server"]).await;
+    }
+}
+
+#[test]
+fn every_guide_with_commands_has_a_script() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    let readme = std::fs::read_to_string(root.join("README.md")).unwrap();
+    let guides = readme.lines().find(|line| line.starts_with("| Guides |")).unwrap();
+    for link in guides.split("](docs/").skip(1) {
+        let page = link.split_once(".md").unwrap().0;
+        let text = std::fs::read_to_string(root.join(format!("docs/{page}.md"))).unwrap();
+        let script = scripts().join(format!("{}.sh", page.to_lowercase()));
+        assert_eq!(text.contains("```sh"), script.exists(), "{page}");
+    }
+}
