@@ -23,6 +23,7 @@ pub mod policy;
 pub mod quota;
 pub mod rank;
 pub mod rivals;
+mod scoring;
 pub mod term;
 pub mod verdict;
 pub mod zones;

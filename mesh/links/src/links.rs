@@ -2,54 +2,17 @@
 
 use crate::dice::Dice;
 use crate::lookup::Lookup;
-use crate::{Loss, Meter, Route, Topology, Weather};
+use crate::meter::PACKET_BYTES;
+use crate::{Care, Loss, Meter, Parcel, Route, Topology, Weather};
 use orbweave_model::Mono;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// QUIC packets of a long message carry this much of it.
-pub(crate) const PACKET_BYTES: u64 = 1_200;
 /// Rounds of retransmission after which a message got through, so that a link that
 /// loses all delays and does not stop for ever.
 const ROUNDS_MAX: u32 = 12;
 /// A receiver acknowledges at the latest after this (RFC 9000's default).
 const ACK_DELAY: Duration = Duration::from_millis(25);
-
-/// How a message travels.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Care {
-    /// As a datagram: it may be lost, doubled, overtaken.
-    Lossy,
-    /// On a stream: it arrives, in order, as long as the link lives. A loss costs the
-    /// time of a retransmission, and a cut stalls it.
-    Ordered,
-}
-
-/// A message on its way.
-#[derive(Debug, Clone)]
-pub struct Parcel<P> {
-    /// Who sent it.
-    pub from: u32,
-    /// To whom.
-    pub to: u32,
-    /// How it travels.
-    pub care: Care,
-    /// Bytes of the payload.
-    pub bytes: u32,
-    /// What it carries.
-    pub payload: P,
-    /// Which connection it belongs to; see [`Links::reset`].
-    epoch: u32,
-    /// Its place among the ordered ones of its direction.
-    place: u32,
-}
-
-impl<P> Parcel<P> {
-    /// A message that is about to be sent.
-    pub fn new(from: u32, to: u32, care: Care, bytes: u32, payload: P) -> Self {
-        Self { from, to, care, bytes, payload, epoch: 0, place: 0 }
-    }
-}
 
 /// One direction of a link that has carried something.
 #[derive(Debug)]

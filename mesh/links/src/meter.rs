@@ -12,9 +12,10 @@
 //! | 9 | STREAM frame: type, stream, offset, length | RFC 9000 §19.8 |
 //! | 5 | ACK frame, in a packet of its own for every second packet received | RFC 9000 §13.2.2, §19.3 |
 
-use crate::links::PACKET_BYTES;
 use crate::{Care, Class, Parcel};
 
+/// QUIC packets of a long message carry this much of it.
+pub(crate) const PACKET_BYTES: u64 = 1_200;
 /// How many [`Class`]es there are.
 pub const CLASSES: usize = 3;
 

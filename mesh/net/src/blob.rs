@@ -14,8 +14,7 @@ pub use pieces::BlobPieces;
 
 use crate::counters::{Counts, count};
 use crate::limit::{BLOB_FETCHES_MAX, BLOB_SERVE_DEADLINE, BLOB_SERVES_MAX, BLOB_STALL_MAX};
-use crate::link::Link;
-use crate::net::open_on;
+use crate::link::{Link, open_on};
 use crate::{FetchError, Gate, NetError, RecvStream, SendStream, StreamKind};
 use bytes::{Bytes, BytesMut};
 use futures::StreamExt;

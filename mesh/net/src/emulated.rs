@@ -4,7 +4,7 @@
 //! Each node emulates what it sends, so that two of them make both directions of a link. What happens
 //! to a packet is decided by [`Outbound`]; here are its clock, its socket and its timer.
 
-use crate::socket::canonical;
+use crate::ip::canonical;
 use bytes::Bytes;
 use orbweave_links::{Member, Outbound, Plan, mono_of};
 use orbweave_model::{Mono, NodeId, Wall};

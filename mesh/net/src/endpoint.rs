@@ -1,12 +1,12 @@
 //! The quinn endpoint: one UDP port, bounded, and recognisable after a restart.
 
+use crate::error::Failure;
 use crate::limit::{
     DATAGRAM_BUFFER_BYTES, DIAL_DEADLINE, DIAL_STAGGER, HANDSHAKES_MAX, KEEP_ALIVE, LINK_IDLE_TIMEOUT,
     PACKET_BYTES_MAX, STRANGER_WINDOW_BYTES,
 };
 use crate::socket::{Socket, bind_udp};
 use crate::tls::{Tls, server_name};
-use crate::traversal::Failure;
 use crate::{EmulatedLinks, NetError, PeerAddress, congestion};
 use futures::stream::FuturesUnordered;
 use futures::{StreamExt, TryFutureExt};

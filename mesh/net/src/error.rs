@@ -80,3 +80,26 @@ pub enum FetchError {
     #[error("the blob store failed: {0}")]
     Store(String),
 }
+
+/// Why one transport failed at one address.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Failure {
+    /// Nothing came back.
+    #[error("no response")]
+    Timeout,
+    /// Nothing listens on the TCP port.
+    #[error("connection refused")]
+    Refused,
+    /// This host has no route to the address.
+    #[error("no route")]
+    NoRoute,
+    /// The HTTP proxy did not connect.
+    #[error("proxy failed: {0}")]
+    Proxy(String),
+    /// Another node responded, and could not pass the request on.
+    #[error("another node responded: {0}")]
+    OtherNode(String),
+    /// Anything else.
+    #[error("{0}")]
+    Other(String),
+}

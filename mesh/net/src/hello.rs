@@ -6,8 +6,8 @@
 //! greeting (acceptor) → answer (dialler) → verdict (acceptor). Who refuses closes the
 //! connection with the reason.
 
+use crate::ip::canonical;
 use crate::limit::{HELLO_BYTES_MAX, HELLO_DEADLINE, JOIN_DEADLINE, JOIN_REPLY_BYTES_MAX, REASON_BYTES_MAX};
-use crate::socket::canonical;
 use crate::{Gate, NetError, REFUSED_BY_PEER};
 use minicbor::{Decode, Encode};
 use orbweave_model::{Hash, NodeId, wire};

@@ -1,11 +1,11 @@
 //! A stranger asks the issuer of its ticket for a certificate: over UDP or a tunnel, directly or
-//! [through a member](crate::introduction).
+//! through a member (`net/introduction.rs`).
 
+use crate::error::Failure;
 use crate::hello::{self, Introduction, close};
 use crate::limit::{DIAL_STAGGER, HELLO_DEADLINE, SHUTDOWN_GRACE, TUNNEL_DIAL_DELAY};
 use crate::socket::Socket;
 use crate::tls::{self, Tls};
-use crate::traversal::{Attempt, Failure, JoinError, Joined};
 use crate::tunnel::{self, Opened};
 use crate::{NetError, PeerAddress, REFUSED_BY_PEER, endpoint};
 use futures::StreamExt;
@@ -21,6 +21,37 @@ use tokio::time::{sleep, timeout};
 
 /// A ticket's addresses, and as many given by hand.
 const ATTEMPTS_MAX: usize = 2 * ADDRESSES_MAX;
+
+/// The issuer's response to a join request.
+#[derive(Debug)]
+pub struct Joined {
+    /// What [`crate::Gate::join`] returned.
+    pub response: Vec<u8>,
+    /// The member through which the issuer was reached, if any.
+    pub relay: Option<PeerAddress>,
+}
+
+/// Why a join failed.
+#[derive(Debug, thiserror::Error)]
+pub enum JoinError {
+    /// The request was not sent, so the ticket is unused.
+    #[error("the issuer was not reached at any of {} addresses", .0.len())]
+    Unreachable(Vec<Attempt>),
+    /// The issuer refused, or the exchange with it failed.
+    #[error(transparent)]
+    Failed(#[from] NetError),
+}
+
+/// The outcome at one address.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Attempt {
+    /// The address.
+    pub address: SocketAddr,
+    /// Why QUIC over UDP failed.
+    pub udp: Failure,
+    /// Why the TCP fallback failed.
+    pub tcp: Failure,
+}
 
 /// Dials the issuer, checks by `mesh_check` that its hello belongs to the mesh of the ticket,
 /// and only then shows the request. Returns what [`crate::Gate::join`] answered.

@@ -52,24 +52,19 @@
 //! # }
 //! ```
 
-mod addresses;
 mod blob;
 mod congestion;
 mod counters;
-mod dial;
 mod discovery;
-mod dispatch;
 mod emulated;
 mod endpoint;
 mod error;
 mod hello;
-mod introduction;
+mod ip;
 mod join;
 pub mod limit;
 mod link;
-mod linking;
 mod net;
-mod path_task;
 mod peer_id;
 mod reach;
 mod socket;

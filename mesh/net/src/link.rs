@@ -1,12 +1,14 @@
 //! The table of links: one connection a pair, whoever dialled.
 
 use crate::hello::{Admitted, Features, close};
+use crate::ip::canonical;
 use crate::limit::{
     BLOB_FETCHES_PER_PEER_MAX, BLOB_SERVES_PER_PEER_MAX, INTERNAL_STREAMS_MAX, LINK_WINDOW_BYTES, LINKS_MAX,
     SIMULTANEOUS_WINDOW, STREAMS_PER_LINK_MAX,
 };
-use crate::socket::canonical;
+use crate::{NetError, RecvStream, SendStream, StreamKind};
 use orbweave_model::NodeId;
+use quinn::ConnectionError;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -245,6 +247,12 @@ impl Links {
 /// The round-trip time as quinn measured it.
 pub(crate) fn rtt(link: &Link) -> Duration {
     link.connection.rtt()
+}
+
+pub(crate) async fn open_on(link: &Link, kind: StreamKind) -> Result<(SendStream, RecvStream), NetError> {
+    let broken = |e: ConnectionError| NetError::LinkBroken { peer: link.peer, why: e.to_string() };
+    let (send, recv) = link.connection.open_bi().await.map_err(broken)?;
+    Ok((SendStream::opened(send, kind), RecvStream::new(recv)))
 }
 
 #[cfg(test)]

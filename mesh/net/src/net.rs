@@ -1,27 +1,34 @@
 //! The handle that the node holds, and the tasks behind it.
 
-use crate::addresses::{self, Addresses};
+mod addresses;
+mod dial;
+mod dispatch;
+mod introduction;
+mod linking;
+mod path_task;
+mod tunnel_listener;
+
 use crate::blob::{BlobPieces, BlobStore};
 use crate::counters::{Counts, count};
-use crate::dial::{self, Via};
 use crate::discovery::{self, Discovery};
 use crate::emulated::EmulatedLinks;
 use crate::hello::{Features, Me, close};
 use crate::limit::{CLOSE_GRACE, EVENTS_MAX, HANDSHAKES_MAX, LINKS_MAX, SHUTDOWN_GRACE};
-use crate::link::{self, Link, Links};
+use crate::link::{self, Links, open_on};
 use crate::reach::TcpOnly;
 use crate::socket::{Socket, bind_udp};
 use crate::tls::{self, Tls};
 use crate::traversal::{Options, PathKind, Reason, Report};
 use crate::{
     Counters, FetchError, Gate, NetConfig, NetError, NetEvent, PeerAddress, RecvStream, SendStream,
-    StreamKind, endpoint, linking, path_task, tunnel,
+    StreamKind, endpoint, tunnel,
 };
+use addresses::Addresses;
 use bytes::Bytes;
+use dial::Via;
 use futures::Stream;
 use orbweave_model::limit::{ADDRESSES_MAX, DATAGRAM_BYTES_MAX};
 use orbweave_model::{Hash, NodeId};
-use quinn::ConnectionError;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{SocketAddr, UdpSocket};
@@ -152,7 +159,7 @@ impl Net {
             shared.spawn(addresses::watch_interfaces(Arc::clone(&shared)));
         }
         if is_real && !shared.options.is_scheduled {
-            shared.spawn(tunnel::accept_all(Arc::clone(&shared), from_mesh_port, fallback));
+            shared.spawn(tunnel_listener::accept_all(Arc::clone(&shared), from_mesh_port, fallback));
         }
         Ok((Net { shared }, receiver))
     }
@@ -438,10 +445,4 @@ fn bind(
             Ok(discovery) => return Ok((socket, address, discovery)),
         }
     }
-}
-
-pub(crate) async fn open_on(link: &Link, kind: StreamKind) -> Result<(SendStream, RecvStream), NetError> {
-    let broken = |e: ConnectionError| NetError::LinkBroken { peer: link.peer, why: e.to_string() };
-    let (send, recv) = link.connection.open_bi().await.map_err(broken)?;
-    Ok((SendStream::opened(send, kind), RecvStream::new(recv)))
 }

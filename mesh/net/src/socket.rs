@@ -1,8 +1,10 @@
 //! The socket beneath quinn. It sends each packet on the path that [`Paths`] chose, and presents each
 //! received packet as coming from its connection's home address.
 
+mod tunnels;
+
+use crate::ip::canonical;
 use crate::limit::{INBOX_PACKETS_MAX, LINKS_MAX, UDP_BUFFER_BYTES};
-use crate::tunnel::Tunnels;
 use bytes::Bytes;
 use orbweave_model::Mono;
 use orbweave_paths::frame::OVERHEAD_BYTES;
@@ -18,6 +20,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 use tokio::sync::Notify;
+use tunnels::Tunnels;
 
 /// Removed interface addresses that are remembered.
 const REMOVED_MAX: usize = 64;
@@ -63,14 +66,6 @@ pub(crate) fn bind_udp(address: SocketAddr) -> io::Result<UdpSocket> {
     let _ = socket.set_recv_buffer_size(UDP_BUFFER_BYTES);
     socket.bind(&address.into())?;
     Ok(socket.into())
-}
-
-/// IPv4 addresses as such, and not mapped into IPv6.
-pub(crate) fn canonical(address: SocketAddr) -> SocketAddr {
-    match address.ip().to_canonical() {
-        ip @ IpAddr::V4(_) => SocketAddr::new(ip, address.port()),
-        IpAddr::V6(_) => address,
-    }
 }
 
 fn mapped(address: SocketAddr) -> SocketAddr {

@@ -1,10 +1,11 @@
 //! NAT traversal as Orbweave's own crates see it. Not a stable API.
 
-pub use crate::join::join_with_ticket as join;
+pub use crate::error::Failure;
+pub use crate::join::{Attempt, JoinError, Joined, join_with_ticket as join};
 pub use crate::tunnel::proxy;
 pub use orbweave_paths::{Nat, PathKind, PeerPath, Reason};
 
-use crate::{EmulatedLinks, NetError, PeerAddress};
+use crate::EmulatedLinks;
 use std::net::SocketAddr;
 
 /// The rate that a node relays for each peer unless configured otherwise.
@@ -46,58 +47,4 @@ pub struct Report {
     pub relay_dropped_packets: u64,
     /// Times that a link moved to another path.
     pub path_changes: u64,
-}
-
-/// The issuer's response to a join request.
-#[derive(Debug)]
-pub struct Joined {
-    /// What [`crate::Gate::join`] returned.
-    pub response: Vec<u8>,
-    /// The member through which the issuer was reached, if any.
-    pub relay: Option<PeerAddress>,
-}
-
-/// Why a join failed.
-#[derive(Debug, thiserror::Error)]
-pub enum JoinError {
-    /// The request was not sent, so the ticket is unused.
-    #[error("the issuer was not reached at any of {} addresses", .0.len())]
-    Unreachable(Vec<Attempt>),
-    /// The issuer refused, or the exchange with it failed.
-    #[error(transparent)]
-    Failed(#[from] NetError),
-}
-
-/// The outcome at one address.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Attempt {
-    /// The address.
-    pub address: SocketAddr,
-    /// Why QUIC over UDP failed.
-    pub udp: Failure,
-    /// Why the TCP fallback failed.
-    pub tcp: Failure,
-}
-
-/// Why one transport failed at one address.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Failure {
-    /// Nothing came back.
-    #[error("no response")]
-    Timeout,
-    /// Nothing listens on the TCP port.
-    #[error("connection refused")]
-    Refused,
-    /// This host has no route to the address.
-    #[error("no route")]
-    NoRoute,
-    /// The HTTP proxy did not connect.
-    #[error("proxy failed: {0}")]
-    Proxy(String),
-    /// Another node responded, and could not pass the request on.
-    #[error("another node responded: {0}")]
-    OtherNode(String),
-    /// Anything else.
-    #[error("{0}")]
-    Other(String),
 }

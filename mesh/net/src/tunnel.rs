@@ -2,29 +2,21 @@
 //!
 //! A tunnel has a stand-in address and carries whatever a UDP socket would: QUIC packets and frames.
 
-mod accept;
 mod tcp;
 
-pub(crate) use accept::accept_all;
 pub(crate) use tcp::listen;
 pub use tcp::proxy;
 
-use crate::limit::{
-    HELLO_DEADLINE, TUNNEL_DATAGRAM_BYTES_MAX, TUNNEL_IDLE_TIMEOUT, TUNNEL_QUEUE_PACKETS,
-    TUNNELS_PER_PEER_MAX,
-};
+use crate::error::Failure;
+use crate::limit::{HELLO_DEADLINE, TUNNEL_DATAGRAM_BYTES_MAX, TUNNEL_IDLE_TIMEOUT, TUNNEL_QUEUE_PACKETS};
 use crate::socket::Socket;
 use crate::tls::{self, Tls};
-use crate::traversal::Failure;
-use accept::Permit;
 use bytes::Bytes;
 use futures::{SinkExt, StreamExt};
 use orbweave_model::NodeId;
-use orbweave_paths::tunnel_address;
-use std::collections::BTreeMap;
-use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::mpsc;
@@ -38,40 +30,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// Datagrams written before a flush.
 const BATCH: usize = 32;
 
-/// The open tunnels. Removing one closes it.
-#[derive(Default)]
-pub(crate) struct Tunnels {
-    open: Mutex<BTreeMap<SocketAddr, (NodeId, mpsc::Sender<Bytes>)>>,
-    opened: AtomicU64,
-}
-
-impl Tunnels {
-    /// Queues datagrams. A full queue drops them, so that QUIC's congestion control sees the loss.
-    pub(crate) fn send<'a>(&self, tunnel: SocketAddr, datagrams: impl Iterator<Item = &'a [u8]>) {
-        if let Some((_, queue)) = self.open().get(&tunnel) {
-            datagrams.for_each(|datagram| drop(queue.try_send(Bytes::copy_from_slice(datagram))));
-        }
-    }
-
-    pub(crate) fn close_all(&self) {
-        self.open().clear();
-    }
-
-    fn insert(&self, peer: NodeId, queue: mpsc::Sender<Bytes>) -> SocketAddr {
-        let address = tunnel_address(self.opened.fetch_add(1, Ordering::Relaxed));
-        let mut open = self.open();
-        let of_peer: Vec<_> = open.iter().filter(|(_, (node, _))| *node == peer).map(|(at, _)| *at).collect();
-        if of_peer.len() >= TUNNELS_PER_PEER_MAX {
-            open.remove(&of_peer[0]);
-        }
-        open.insert(address, (peer, queue));
-        address
-    }
-
-    fn open(&self) -> MutexGuard<'_, BTreeMap<SocketAddr, (NodeId, mpsc::Sender<Bytes>)>> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
+/// The place of one stranger's tunnel; dropping it frees the place.
+pub(crate) type Permit = Arc<IpAddr>;
 
 /// A tunnel that this node opened. Dropping it closes it, unless it is kept.
 pub(crate) struct Opened {
@@ -118,11 +78,11 @@ pub(crate) async fn open(
     Ok(Opened { address: start(socket, peer, websocket, None), socket: Some(Arc::clone(socket)) })
 }
 
-fn limits() -> Limits {
+pub(crate) fn limits() -> Limits {
     Limits::default().max_payload_len(Some(TUNNEL_DATAGRAM_BYTES_MAX))
 }
 
-fn start<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
+pub(crate) fn start<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
     socket: &Arc<Socket>,
     peer: NodeId,
     websocket: WebSocketStream<S>,

@@ -1,17 +1,24 @@
 //! The state machine: links, addresses, and the route of each outgoing packet.
 
+pub(crate) mod observed;
+mod probing;
+mod rejoin;
+pub(crate) mod relay;
+pub(crate) mod report;
+mod responses;
+
 use crate::address::{ShortId, is_stand_in, is_tunnel, is_unicast};
 use crate::bucket::Bucket;
 use crate::frame::{Header, Kind};
 use crate::peer::{Health, Link, Path, Peer, Retry};
-use crate::relay::{self, Routes};
-use crate::report::Totals;
 use crate::session::Session;
 use orbweave_model::limit::{ADDRESSES_MAX, MEMBERS_MAX};
 use orbweave_model::{Mono, NodeId};
 use orbweave_trust::SecretKey;
 use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
+use relay::Routes;
+use report::Totals;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
 use std::time::Duration;

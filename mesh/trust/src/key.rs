@@ -1,10 +1,12 @@
 //! Keys, what they sign, and how a signature is checked.
 
-use crate::dsse;
 use ed25519_dalek::{Signer, SigningKey, VerifyingKey};
 use orbweave_model::{NodeId, PublicKey, Signature};
 use std::fmt;
 use zeroize::Zeroizing;
+
+/// The type of a release statement inside its envelope.
+pub const RELEASE_PAYLOAD_TYPE: &str = "application/vnd.orbweave.release+cbor";
 
 /// An Ed25519 secret key: of a node, or of a principal (root, admission, publisher,
 /// operator). Wiped from memory when dropped; never printed.
@@ -85,10 +87,17 @@ impl Domain {
             Self::TrustDocument => b"orbweave/v1/trust-document\0",
             Self::Certificate => b"orbweave/v1/certificate\0",
             Self::Record => b"orbweave/v1/record\0",
-            Self::Release => return dsse::pre_authentication(dsse::RELEASE_PAYLOAD_TYPE, message),
+            Self::Release => return pre_authentication(RELEASE_PAYLOAD_TYPE, message),
         };
         [prefix, message].concat()
     }
+}
+
+/// The bytes that are signed: `DSSEv1 SP len(type) SP type SP len(body) SP body`.
+fn pre_authentication(payload_type: &str, body: &[u8]) -> Vec<u8> {
+    let mut bytes = format!("DSSEv1 {} {payload_type} {} ", payload_type.len(), body.len()).into_bytes();
+    bytes.extend_from_slice(body);
+    bytes
 }
 
 /// The signing domain of responses to path probes. [`Domain`] is released, so it cannot get a variant.

@@ -46,13 +46,11 @@ mod authority;
 mod certificate;
 mod component;
 mod document;
-mod dsse;
 mod envelope;
 mod genesis;
 mod key;
 mod release;
 mod role;
-mod rollback;
 mod sealing;
 mod text;
 mod ticket;
@@ -65,17 +63,17 @@ pub use certificate::{
 };
 pub use component::{Component, ComponentError};
 pub use document::{DOCUMENT_BYTES_MAX, TrustError, TrustStatement};
-pub use dsse::{DSSE_JSON_BYTES_MAX, DsseError, RELEASE_PAYLOAD_TYPE, from_dsse_json, to_dsse_json};
 pub use envelope::{EndorsementError, EnvelopeError, SIGNATURES_MAX};
 pub use genesis::{
     GENESIS_BYTES_MAX, GRANTS_MAX, Genesis, GenesisError, GenesisFault, PARTITION_MAX, ROOTS_MAX,
 };
-pub use key::{Domain, SecretKey, SignatureCheck, Strict};
+pub use key::{Domain, RELEASE_PAYLOAD_TYPE, SecretKey, SignatureCheck, Strict};
+pub use release::dsse::{DSSE_JSON_BYTES_MAX, DsseError, from_dsse_json, to_dsse_json};
+pub use release::rollback::{GUARD_BYTES_MAX, GUARD_ENTRIES_MAX, Noted, RollbackError, RollbackGuard};
 pub use release::{
     INTERFACES_MAX, RELEASE_TEXT_BYTES_MAX, Release, ReleaseError, ReleaseStatement, StatementFault,
 };
 pub use role::{Grant, RoleError, Roles};
-pub use rollback::{GUARD_BYTES_MAX, GUARD_ENTRIES_MAX, Noted, RollbackError, RollbackGuard};
 pub use sealing::seal;
 pub use ticket::{TICKET_TEXT_BYTES_MAX, Ticket, TicketTextError};
 pub use ticket_book::{TICKET_BOOK_BYTES_MAX, TICKET_USES_MAX, TICKETS_MAX, TicketBook, TicketError};

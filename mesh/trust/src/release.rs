@@ -1,15 +1,18 @@
 //! Releases: what a publisher says about a component, and when a node believes it.
 
+pub(crate) mod dsse;
+pub(crate) mod rollback;
+
 use crate::authority::Authority;
-use crate::dsse::{Envelope, RELEASE_PAYLOAD_TYPE};
 use crate::envelope::{EnvelopeError, SignedBy};
-use crate::key::{Domain, SecretKey, SignatureCheck};
+use crate::key::{Domain, RELEASE_PAYLOAD_TYPE, SecretKey, SignatureCheck};
 use crate::role::Roles;
-use crate::rollback::{RollbackError, RollbackGuard};
 use crate::text;
+use dsse::Envelope;
 use minicbor::{Decode, Encode};
 use orbweave_model::wire::{self, WireError};
 use orbweave_model::{Hash, MeshId, PublicKey, Wall, limit};
+use rollback::{RollbackError, RollbackGuard};
 use serde::Serialize;
 use std::sync::Arc;
 

@@ -8,8 +8,8 @@ use super::frame::{
 };
 use super::mesh::{LocalService, Mesh};
 use super::slow::discarded;
+use super::target::Target;
 use super::traffic::{Outstanding, Traffic};
-use super::way::Target;
 use bytes::Bytes;
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE, HOST};
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode};

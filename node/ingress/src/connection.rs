@@ -4,10 +4,10 @@ use super::body::IngressBody;
 use super::forwarded::Sender;
 use super::frame::{HEAD_BYTES_MAX, HEADERS_MAX};
 use super::http2::{self, Streams};
-use super::listener::Door;
 use super::mesh::Mesh;
+use super::proxies::TrustedProxies;
 use super::server;
-use super::slow::{DISCARD_TIME_MAX, DISCARDED_BYTES_MAX, StallBound};
+use super::slow::{DISCARD_TIME_MAX, DISCARDED_BYTES_MAX, STALL_TIME_MAX, StallBound};
 use super::tls::ALPN_HTTP_2;
 use futures::future::BoxFuture;
 use http::{Request, Response};
@@ -34,6 +34,23 @@ const HEADERS_TIME_MAX: Duration = Duration::from_secs(30);
 const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(10);
 /// What a client of HTTP/2 may still take of its last answers once the connection is idle.
 const LINGER_TIME_MAX: Duration = Duration::from_secs(60);
+
+/// How a port is served.
+pub struct Door {
+    /// With TLS, or in the clear.
+    pub tls: Option<TlsAcceptor>,
+    /// Whose word about a client counts.
+    pub proxies: TrustedProxies,
+    /// How long a client may leave its answer lying.
+    pub stall_time_max: Duration,
+}
+
+impl Default for Door {
+    /// In the clear, and nobody is trusted.
+    fn default() -> Self {
+        Self { tls: None, proxies: TrustedProxies::default(), stall_time_max: STALL_TIME_MAX }
+    }
+}
 
 /// Who answers requests. It hides the type of the mesh, so that hyper's server is compiled in this crate, as one unit,
 /// and not scattered over the units of its caller.

@@ -31,6 +31,7 @@ mod server;
 pub mod serving;
 mod slow;
 pub mod table;
+mod target;
 #[cfg(test)]
 mod tests;
 pub mod tls;

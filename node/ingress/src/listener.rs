@@ -1,14 +1,13 @@
 //! The ports on which clients reach the ingress.
 
+pub use super::connection::Door;
+
 use super::connection;
 use super::mesh::Mesh;
-use super::proxies::TrustedProxies;
-use super::slow::STALL_TIME_MAX;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::time::sleep;
-use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::warn;
@@ -17,23 +16,6 @@ use tracing::warn;
 const DRAIN_TIME_MAX: Duration = Duration::from_secs(5);
 /// A rest after `accept` failed, as it does when descriptors run out.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
-
-/// How a port is served.
-pub struct Door {
-    /// With TLS, or in the clear.
-    pub tls: Option<TlsAcceptor>,
-    /// Whose word about a client counts.
-    pub proxies: TrustedProxies,
-    /// How long a client may leave its answer lying.
-    pub stall_time_max: Duration,
-}
-
-impl Default for Door {
-    /// In the clear, and nobody is trusted.
-    fn default() -> Self {
-        Self { tls: None, proxies: TrustedProxies::default(), stall_time_max: STALL_TIME_MAX }
-    }
-}
 
 /// Serves HTTP on a listener until `shutdown` is done; then requests may finish.
 pub async fn serve<M: Mesh>(

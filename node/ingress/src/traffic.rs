@@ -2,7 +2,7 @@
 //! nodes failed a moment ago, what routes typically take, and the counters.
 
 use super::table::{Replica, RouteEntry};
-use super::way::Target;
+use super::target::Target;
 use orbweave_model::{NodeId, WorkloadName};
 use orbweave_scheduler::balance::{self, Candidate, Typical};
 use std::collections::{BTreeMap, BTreeSet};

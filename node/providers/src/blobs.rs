@@ -6,8 +6,8 @@ mod parts;
 mod s3;
 
 use crate::connect::Exit;
-use crate::grant::MeshStores;
 use crate::limit;
+use crate::mesh_stores::MeshStores;
 use crate::tls::Tls;
 use folder::{Folder, Location};
 use orbweave_model::uses::{ContainerUse, SHARED_STORE};

@@ -1,6 +1,6 @@
 //! The way out: from a host that a manifest names, over the check of its addresses, to a connection.
 
-use crate::health::Health;
+use crate::health::HealthRegistry;
 use crate::limit;
 use crate::policy::Policy;
 use crate::resolve::Resolve;
@@ -11,7 +11,7 @@ use futures::future::BoxFuture;
 use orbweave_model::uses::Destination;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::net::TcpStream;
 use tokio::task::AbortHandle;
@@ -54,7 +54,8 @@ pub(crate) struct Exit {
     pub share: Share,
     ways: Arc<Ways>,
     told: Mutex<Option<Instant>>,
-    providers: Mutex<Vec<Weak<Health>>>,
+    /// The state of the external providers that it has open.
+    pub providers: HealthRegistry,
 }
 
 /// The task that reads and writes a connection. It ends with this.
@@ -112,7 +113,7 @@ impl Asked<'_> {
 impl Exit {
     pub fn new(workload: String, ways: &Arc<Ways>) -> Self {
         let (share, told) = (Share::new(&ways.places), Mutex::default());
-        Self { workload, share, ways: Arc::clone(ways), told, providers: Mutex::default() }
+        Self { workload, share, ways: Arc::clone(ways), told, providers: HealthRegistry::default() }
     }
 
     /// The secrets of the mesh that this node has.
@@ -214,10 +215,5 @@ impl Exit {
         let place = self.place(left()).await?;
         let connected = timeout(left(), self.connect_to(asked.host, &addresses, asked.port)).await;
         Ok((connected.map_err(|_| Refusal::Timeout(asked.host.to_owned()))??, place))
-    }
-
-    /// The state of the external providers that it has open.
-    pub fn providers(&self) -> MutexGuard<'_, Vec<Weak<Health>>> {
-        self.providers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -4,8 +4,9 @@ mod outages;
 
 use crate::blobs::Blobs;
 use crate::connect::{Connect, Exit, SystemConnector, Ways};
-use crate::http::Client;
+use crate::http::{Client, placeholders};
 use crate::limit;
+use crate::mesh_stores::MeshStores;
 use crate::network::Tcp;
 use crate::policy::Policy;
 use crate::resolve::{Resolve, SystemResolver};
@@ -32,15 +33,6 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-
-/// The stores and containers that nodes of the mesh keep, and the replicas of a workload share.
-pub trait MeshStores: Send + Sync {
-    /// A workload's store of this name.
-    fn open(&self, workload: &str, store: &str) -> Option<Arc<dyn Store>>;
-
-    /// A workload's container of objects of this name.
-    fn container(&self, workload: &str, container: &str) -> Option<Arc<dyn Container>>;
-}
 
 /// How a node provides. Begin with the default.
 #[non_exhaustive]
@@ -319,7 +311,7 @@ impl HttpClient for Workload {
     ) -> BoxFuture<'static, Result<Response<HttpBody>, HttpFailure>> {
         let granted = self.granted.load();
         if let Some(secrets) = self.lasting.exit.secrets().filter(|_| !granted.uses.secrets.is_empty())
-            && let Err(failure) = secrets::fill(secrets, &granted.uses.secrets, &mut request)
+            && let Err(failure) = placeholders::fill(secrets, &granted.uses.secrets, &mut request)
         {
             return Box::pin(std::future::ready(Err(failure)));
         }

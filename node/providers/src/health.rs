@@ -1,8 +1,7 @@
 //! Tracks which external providers fail, since when and why.
 
-use crate::connect::Exit;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant, SystemTime};
 
 /// An outage lasts at least so long after its last failure, so that a provider that fails in part does not flap.
@@ -35,6 +34,16 @@ pub struct Outage {
     pub reason: String,
 }
 
+/// The [`Health`] of each provider that one workload has open.
+#[derive(Default)]
+pub(crate) struct HealthRegistry(Mutex<Vec<Weak<Health>>>);
+
+impl HealthRegistry {
+    fn entries(&self) -> MutexGuard<'_, Vec<Weak<Health>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
 /// The state of one provider of one workload.
 pub(crate) struct Health {
     name: String,
@@ -62,17 +71,17 @@ impl Failing {
 
 impl Health {
     /// The state of a provider. All connections to it share one.
-    pub fn of(exit: &Exit, name: String, url: &str) -> Arc<Self> {
-        Self::find(exit, &name, url).unwrap_or_else(|| {
+    pub fn of(registry: &HealthRegistry, name: String, url: &str) -> Arc<Self> {
+        Self::find(registry, &name, url).unwrap_or_else(|| {
             let (has_failed, failing) = Default::default();
             let health = Arc::new(Self { name, url: url.to_owned(), has_failed, failing });
-            exit.providers().push(Arc::downgrade(&health));
+            registry.entries().push(Arc::downgrade(&health));
             health
         })
     }
 
-    pub fn find(exit: &Exit, name: &str, url: &str) -> Option<Arc<Self>> {
-        let mut all = exit.providers();
+    pub fn find(registry: &HealthRegistry, name: &str, url: &str) -> Option<Arc<Self>> {
+        let mut all = registry.entries();
         all.retain(|health| health.strong_count() > 0);
         all.iter()
             .filter_map(|health| health.upgrade())

@@ -3,6 +3,7 @@
 mod body;
 mod buffered;
 mod error;
+pub(crate) mod placeholders;
 mod pool;
 
 use crate::connect::{Asked, Driver, Exit, Refusal};

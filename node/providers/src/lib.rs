@@ -27,6 +27,7 @@ mod grant;
 mod health;
 mod http;
 mod login;
+mod mesh_stores;
 mod network;
 mod policy;
 mod resolve;
@@ -39,9 +40,10 @@ mod trial;
 
 pub use blobs::Parts;
 pub use connect::{Connect, SystemConnector};
-pub use grant::{MeshStores, NodeProviders, Options};
+pub use grant::{NodeProviders, Options};
 #[doc(hidden)]
 pub use health::Outage;
+pub use mesh_stores::MeshStores;
 pub use policy::Policy;
 pub use resolve::{Resolve, SystemResolver};
 pub use secrets::Secrets;

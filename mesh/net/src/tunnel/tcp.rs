@@ -1,7 +1,7 @@
 //! TCP connections for tunnels, through an HTTP CONNECT proxy where the environment names one.
 
+use crate::error::Failure;
 use crate::limit::DIAL_DEADLINE;
-use crate::traversal::Failure;
 use futures::FutureExt;
 use futures::future::select_ok;
 use http::Uri;
@@ -41,7 +41,7 @@ pub(super) async fn connect(address: SocketAddr) -> Result<TcpStream, Failure> {
     let direct = async { timeout(DIAL_DEADLINE, direct).await.unwrap_or(Err(Failure::Timeout)) };
     let stream = match proxy_for(address) {
         None => direct.await?,
-        Some((proxy, target)) if crate::addresses::is_private(address.ip()) => {
+        Some((proxy, target)) if crate::ip::is_private(address.ip()) => {
             select_ok([direct.boxed(), connect_through(proxy, target).boxed()]).await?.0
         }
         Some((proxy, target)) => connect_through(proxy, target).await?,

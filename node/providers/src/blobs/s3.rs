@@ -101,7 +101,7 @@ impl Bucket {
             transport,
             exit: Arc::clone(exit),
             parts: Arc::clone(parts),
-            health: Health::of(exit, format!("blobstore.{name}"), url),
+            health: Health::of(&exit.providers, format!("blobstore.{name}"), url),
             seen: Mutex::default(),
         })))
     }

@@ -56,7 +56,7 @@ impl Workload {
         let stores = granted.uses.stores.iter().map(|(name, used)| ("keyvalue", name, &used.url));
         let containers = granted.uses.containers.iter().map(|(name, used)| ("blobstore", name, &used.s3));
         let outage = |(kind, name, url): (&str, &String, &Option<String>)| {
-            Health::find(exit, &format!("{kind}.{name}"), url.as_ref()?)?.outage(&exit.workload)
+            Health::find(&exit.providers, &format!("{kind}.{name}"), url.as_ref()?)?.outage(&exit.workload)
         };
         stores.chain(containers).filter_map(outage).collect()
     }

@@ -92,7 +92,7 @@ impl<D: Dial> Link<D> {
         let link = Arc::new(Self {
             dialer,
             name: name.to_owned(),
-            health: Health::of(exit, format!("keyvalue.{name}"), url),
+            health: Health::of(&exit.providers, format!("keyvalue.{name}"), url),
             state: Mutex::new(State { open: None, refused: None, failing_since: None }),
             dialing: tokio::sync::Mutex::default(),
         });

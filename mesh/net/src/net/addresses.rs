@@ -1,6 +1,7 @@
 //! The addresses at which this node may be reached: advertised, seen by peers, and on its interfaces.
 
-use crate::net::Shared;
+use super::Shared;
+use crate::ip::is_private;
 use futures::StreamExt;
 use if_watch::IfEvent;
 use orbweave_model::NodeId;
@@ -120,17 +121,6 @@ pub(crate) async fn watch_interfaces(shared: Arc<Shared>) {
         refresh(&shared);
         let removed: Vec<_> = before.into_iter().filter(|ip| !now.contains(ip)).collect();
         shared.socket.handle_interface_change(&now, &removed);
-    }
-}
-
-/// Whether an address has meaning only inside one site.
-pub(crate) fn is_private(ip: IpAddr) -> bool {
-    match ip {
-        IpAddr::V4(ip) => {
-            let is_carrier_grade = matches!(ip.octets(), [100, 64..128, ..]);
-            ip.is_private() || ip.is_loopback() || ip.is_link_local() || is_carrier_grade
-        }
-        IpAddr::V6(ip) => ip.is_loopback() || ip.is_unique_local() || ip.is_unicast_link_local(),
     }
 }
 

@@ -1,9 +1,9 @@
 //! The state of each path, for operators.
 
+use super::Paths;
+use super::probing::HEARD_FOR;
 use crate::address::is_tunnel;
-use crate::paths::Paths;
 use crate::peer::{Health, Path, Peer};
-use crate::probing::HEARD_FOR;
 use orbweave_model::{Mono, NodeId};
 use std::net::SocketAddr;
 use std::time::Duration;

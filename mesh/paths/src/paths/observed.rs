@@ -1,6 +1,6 @@
 //! This node's public addresses and NAT type, from the addresses at which peers see it.
 
-use crate::paths::Paths;
+use super::Paths;
 use crate::peer::{Health, Link};
 use orbweave_model::limit::ADDRESSES_MAX;
 use std::cmp::Reverse;

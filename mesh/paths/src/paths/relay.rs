@@ -1,10 +1,10 @@
 //! Incoming frames: authentication, delivery, and forwarding for other members.
 
+use super::{Hop, Paths};
 use crate::address::ShortId;
 use crate::bucket::Bucket;
 use crate::frame::{HOPS_MAX, Header, Kind};
 use crate::message::Message;
-use crate::paths::{Hop, Paths};
 use crate::peer::{Health, Link, Path};
 use orbweave_model::Mono;
 use orbweave_model::limit::MEMBERS_MAX;

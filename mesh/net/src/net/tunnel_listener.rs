@@ -1,10 +1,10 @@
 //! Incoming tunnels. Until its peer is linked, each counts against a limit for its source address.
 
-use super::{limits, start};
+use super::Shared;
 use crate::counters::count;
 use crate::limit::{HELLO_DEADLINE, STRANGER_TUNNELS_MAX, STRANGER_TUNNELS_PER_SOURCE_MAX};
-use crate::net::Shared;
 use crate::tls;
+use crate::tunnel::{Permit, limits, start};
 use std::io;
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::{Arc, Weak};
@@ -14,9 +14,6 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_websockets::ServerBuilder;
 use tracing::debug;
-
-/// The place of one stranger's tunnel; dropping it frees the place.
-pub(super) type Permit = Arc<IpAddr>;
 
 #[derive(Default)]
 struct Strangers(Vec<Weak<IpAddr>>);

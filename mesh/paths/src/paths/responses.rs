@@ -1,11 +1,11 @@
 //! Answers probes, and selects a path from the responses to this node's own.
 
+use super::probing::HEARD_FOR;
+use super::{Output, Paths, SEEK_FOR};
 use crate::address::{ShortId, is_tunnel, is_unicast};
 use crate::frame::{Header, Kind};
 use crate::message::{Message, Ping, Pong, RelayedPong, SignedPong};
-use crate::paths::{Output, Paths, SEEK_FOR};
 use crate::peer::{Health, Path, Peer, Probe, Retry};
-use crate::probing::HEARD_FOR;
 use orbweave_model::Mono;
 use std::net::SocketAddr;
 use std::time::Duration;

@@ -3,8 +3,8 @@
 //! The node dials peers that have left only once a minute, since a peer that restarts dials everyone.
 //! That dial does not pass a NAT or a firewall, so the node behind it must keep trying by itself.
 
+use super::{Output, Paths};
 use crate::address::{ShortId, is_stand_in, is_tunnel, is_unicast};
-use crate::paths::{Output, Paths};
 use crate::peer::{Link, Path, Peer};
 use orbweave_model::{Mono, NodeId};
 use std::net::SocketAddr;

@@ -1,10 +1,10 @@
 //! Outgoing links. A dial races UDP, a relay and a tunnel; the later ones start only if UDP is slow.
 
+use super::Shared;
+use super::linking::{handshake_done, linked, refused};
 use crate::counters::count;
 use crate::hello::{self, close};
 use crate::limit::{DIAL_DEADLINE, DIAL_STAGGER, DIALS_MAX, RELAY_DIAL_DELAY, TUNNEL_DIAL_DELAY};
-use crate::linking::{handshake_done, linked, refused};
-use crate::net::Shared;
 use crate::tunnel::{self, Opened};
 use crate::{NetError, PeerAddress, endpoint, tls};
 use futures::StreamExt;

@@ -3,10 +3,10 @@
 //! A round is a few volleys of probes. It starts when packets go unanswered, when the peer asks for
 //! it, and periodically while the link has no direct UDP path. A healthy direct link needs none.
 
+use super::{Hop, Output, Paths};
 use crate::address::{ShortId, is_tunnel};
 use crate::frame::Kind;
 use crate::message::{Message, Ping};
-use crate::paths::{Hop, Output, Paths};
 use crate::peer::{Health, Link, Path, Peer, Probe, Retry, Round};
 use orbweave_model::Mono;
 use orbweave_model::limit::MEMBERS_MAX;

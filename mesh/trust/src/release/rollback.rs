@@ -1,6 +1,6 @@
 //! Memory against rollback: the highest sequence of each release that was taken in.
 
-use crate::release::Release;
+use super::Release;
 use minicbor::{Decode, Encode};
 use orbweave_model::PublicKey;
 use orbweave_model::wire::{self, WireError};

@@ -1,11 +1,12 @@
 //! Carries out the outputs of the path machine. It never waits for anything else.
 
-use crate::dial::{self, Via};
+use super::Shared;
+use super::addresses;
+use super::dial::{self, Via};
 use crate::hello::close;
+use crate::ip::canonical;
 use crate::limit::TUNNEL_DIALS_MAX;
-use crate::net::Shared;
-use crate::socket::canonical;
-use crate::{PeerAddress, addresses, congestion};
+use crate::{PeerAddress, congestion};
 use bytes::Bytes;
 use orbweave_model::NodeId;
 use orbweave_paths::{Output, PathKind};

@@ -3,9 +3,9 @@
 //! The joiner shows the member the hash of its token. Only if the issuer knows that hash does the member
 //! connect the two, for one bounded exchange. TLS between joiner and issuer hides the token from it.
 
+use super::Shared;
 use crate::hello::{self, Introduction, PendingVerdict};
 use crate::limit::{HELLO_DEADLINE, INTRODUCTION_BYTES_MAX, JOIN_DEADLINE};
-use crate::net::Shared;
 use crate::stream::INTRODUCTION_KIND;
 use crate::{NetError, tls};
 use orbweave_model::Hash;

@@ -1,15 +1,16 @@
 //! Incoming connections, and the life of a link from admission to its end.
 
+use super::Shared;
+use super::dispatch::accept_streams;
+use super::introduction;
 use crate::counters::count;
-use crate::dispatch::accept_streams;
 use crate::hello::{self, Accepted, Admitted, PendingVerdict, close, udp_address};
+use crate::ip::canonical;
 use crate::limit::{
     CLOSE_GRACE, HANDSHAKES_BEFORE_RETRY, HANDSHAKES_MAX, HELLO_DEADLINE, SUPERSEDED_GRACE, SUPERSEDED_LINGER,
 };
 use crate::link::{self, Installed, Link};
-use crate::net::Shared;
-use crate::socket::canonical;
-use crate::{NetError, NetEvent, introduction, tls};
+use crate::{NetError, NetEvent, tls};
 use futures::FutureExt;
 use orbweave_model::NodeId;
 use orbweave_model::limit::DATAGRAM_BYTES_MAX;

@@ -1,7 +1,7 @@
 //! Dead Simple Signing Envelope (<https://github.com/secure-systems-lab/dsse>): what is
 //! signed, the exact CBOR that travels here, and the JSON that other tools read.
 
-use crate::ReleaseStatement;
+use super::ReleaseStatement;
 use crate::envelope::{EnvelopeError, SignedBy};
 use data_encoding::{BASE64, BASE64URL};
 use minicbor::{Decode, Encode};
@@ -9,8 +9,6 @@ use orbweave_model::wire::{self, WireError};
 use orbweave_model::{PublicKey, Signature, limit};
 use serde::{Deserialize, Serialize};
 
-/// The type of a release statement inside its envelope.
-pub const RELEASE_PAYLOAD_TYPE: &str = "application/vnd.orbweave.release+cbor";
 /// An envelope as JSON: base64, and room to breathe.
 pub const DSSE_JSON_BYTES_MAX: usize = 4 * limit::RELEASE_BYTES_MAX;
 
@@ -33,13 +31,6 @@ pub enum DsseError {
         /// What it must be.
         expected: &'static str,
     },
-}
-
-/// The bytes that are signed: `DSSEv1 SP len(type) SP type SP len(body) SP body`.
-pub(crate) fn pre_authentication(payload_type: &str, body: &[u8]) -> Vec<u8> {
-    let mut bytes = format!("DSSEv1 {} {payload_type} {} ", payload_type.len(), body.len()).into_bytes();
-    bytes.extend_from_slice(body);
-    bytes
 }
 
 /// The envelope as it travels in a mesh.

@@ -1,12 +1,13 @@
 //! Hands each incoming stream of a link to whatever serves its kind.
 
+use super::Shared;
+use super::introduction;
 use crate::counters::count;
 use crate::hello::close;
 use crate::limit::{GOSSIP_BYTES_MAX, PUSH_DEADLINE, STREAM_KIND_DEADLINE};
 use crate::link::Link;
-use crate::net::Shared;
 use crate::stream::{INTRODUCTION_KIND, PUSH_KIND};
-use crate::{IncomingStream, NetEvent, RecvStream, SendStream, StreamKind, introduction};
+use crate::{IncomingStream, NetEvent, RecvStream, SendStream, StreamKind};
 use futures::FutureExt;
 use std::sync::Arc;
 use tokio::time::timeout;

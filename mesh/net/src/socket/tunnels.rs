@@ -1,0 +1,46 @@
+//! The socket's table of open [tunnels](crate::tunnel), each with its send queue.
+
+use crate::limit::TUNNELS_PER_PEER_MAX;
+use bytes::Bytes;
+use orbweave_model::NodeId;
+use orbweave_paths::tunnel_address;
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use tokio::sync::mpsc;
+
+/// The open tunnels. Removing one closes it.
+#[derive(Default)]
+pub(crate) struct Tunnels {
+    open: Mutex<BTreeMap<SocketAddr, (NodeId, mpsc::Sender<Bytes>)>>,
+    opened: AtomicU64,
+}
+
+impl Tunnels {
+    /// Queues datagrams. A full queue drops them, so that QUIC's congestion control sees the loss.
+    pub(crate) fn send<'a>(&self, tunnel: SocketAddr, datagrams: impl Iterator<Item = &'a [u8]>) {
+        if let Some((_, queue)) = self.open().get(&tunnel) {
+            datagrams.for_each(|datagram| drop(queue.try_send(Bytes::copy_from_slice(datagram))));
+        }
+    }
+
+    pub(crate) fn close_all(&self) {
+        self.open().clear();
+    }
+
+    pub(crate) fn insert(&self, peer: NodeId, queue: mpsc::Sender<Bytes>) -> SocketAddr {
+        let address = tunnel_address(self.opened.fetch_add(1, Ordering::Relaxed));
+        let mut open = self.open();
+        let of_peer: Vec<_> = open.iter().filter(|(_, (node, _))| *node == peer).map(|(at, _)| *at).collect();
+        if of_peer.len() >= TUNNELS_PER_PEER_MAX {
+            open.remove(&of_peer[0]);
+        }
+        open.insert(address, (peer, queue));
+        address
+    }
+
+    pub(crate) fn open(&self) -> MutexGuard<'_, BTreeMap<SocketAddr, (NodeId, mpsc::Sender<Bytes>)>> {
+        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
