@@ -1,31 +1,49 @@
 //! The cluster: hosts, links, and queues of what happens next, in virtual time.
 
+mod admission;
+pub(crate) mod adversary;
+pub(crate) mod calm;
+mod clones;
+mod control;
+pub(crate) mod data;
+mod effects;
+mod event;
+pub(crate) mod messages;
+pub(crate) mod network;
+pub(crate) mod observe;
+pub(crate) mod outputs;
+pub(crate) mod reader;
+mod step;
+mod stores;
+
 use crate::Queue;
-use crate::adversary::Adversary;
-use crate::check::{self, Calm, Checker, Reader, Violation};
-use crate::data::Data;
 use crate::deciding::Deciding;
 use crate::dice::Dice;
-use crate::effects::Effects;
 use crate::fault::Faults;
 use crate::gossip::Gossip;
 use crate::host::{Host, HostOptions};
-use crate::link::{Links, Meter, Topology, Uniform};
+use crate::link::{Links, Meter, Parcel, Topology};
 use crate::lookup::Lookup;
-use crate::mail::Mail;
 use crate::memo::Memo;
-use crate::network::{Packet, Stream, StreamId};
-use crate::paths::PathNetwork;
 use crate::shelf::Shelf;
-use crate::step::Due;
-use crate::stores::SharedStores;
 use crate::trace::Trace;
-use crate::transfer::Transfers;
+use crate::transfer::{Ticket, Transfers};
 use crate::world::World;
+use adversary::Adversary;
+use calm::Calm;
+use data::Data;
+use effects::Effects;
+use event::Job;
+use messages::Mail;
+use network::paths::PathNetwork;
+use network::{Packet, Stream, StreamId};
+use observe::{Checker, Violation};
 use orbweave_model::{Hash, Mono, NodeId};
+use reader::Reader;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
+use stores::SharedStores;
 
 /// Hosts by island, in order of their first, and the island of each.
 fn islands(hosts: &[Host]) -> (Vec<Vec<usize>>, Vec<usize>) {
@@ -56,6 +74,22 @@ pub(crate) mod luck {
     pub const NODES: u64 = 3;
     pub const GOSSIP: u64 = 4;
     pub const PATHS: u64 = 5;
+}
+
+/// What the queue holds.
+#[derive(Debug)]
+pub(crate) enum Due {
+    /// A node wants to be woken; stale unless its host is armed for this very time.
+    Wake(u32),
+    Arrival(Parcel<Packet>),
+    /// Something of one life of a host.
+    Job {
+        host: u32,
+        life: u32,
+        job: Job,
+    },
+    Adversary(usize),
+    Transfer(Ticket),
 }
 
 /// Many nodes, and everything around them.
@@ -109,28 +143,8 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// `count` nodes, of which each has been told the address of the first.
-    pub fn of(count: usize, seed: u64, faults: Faults) -> Self {
-        Self::with(vec![HostOptions::default(); count], seed, faults)
-    }
-
-    /// Nodes made as said, of which each has been told the address of the first of its zone.
-    pub fn with(hosts: Vec<HostOptions>, seed: u64, faults: Faults) -> Self {
-        let mut cluster = Self::strangers(hosts, seed, faults);
-        for i in 0..cluster.hosts.len() {
-            cluster.join(i);
-        }
-        cluster
-    }
-
-    /// Hosts that are off and know of nobody.
-    pub fn strangers(hosts: Vec<HostOptions>, seed: u64, faults: Faults) -> Self {
-        let topology = Uniform::new(faults.link.clone());
-        Self::across(topology, hosts, seed, faults)
-    }
-
-    /// Hosts that are off and know of nobody, with links as a topology says.
-    pub fn across(
+    /// Creates a cluster that has no checkers and whose hosts are all stopped.
+    pub(crate) fn without_checkers(
         topology: impl Topology + 'static,
         hosts: Vec<HostOptions>,
         seed: u64,
@@ -180,7 +194,7 @@ impl Cluster {
             deciding: Deciding::default(),
             commands: 0,
             trace: Trace::default(),
-            checkers: check::always(),
+            checkers: Vec::new(),
             violations: Vec::new(),
             until_broken: false,
             reader: Reader::default(),

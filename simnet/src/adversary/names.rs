@@ -2,28 +2,9 @@
 
 use super::{Adversary, LIES, Liar, NOISES, Stranger};
 use crate::dice::Dice;
+use crate::schedule::adversaries::{LIARS, STRANGERS};
 
-/// Those without a certificate, in the order of [`NOISES`].
-pub const STRANGERS: [&str; NOISES.len()] = ["mutated", "replayed", "forged", "oversized"];
-/// Members with a valid certificate that lie, in the order of [`LIES`].
-pub const LIARS: [&str; LIES.len()] = [
-    "claims-everything",
-    "inflates-epochs",
-    "dates-ahead",
-    "admits-everything",
-    "only-answers-probes",
-    "withholds",
-    "replays",
-    "accuses",
-    "falsifies-frames",
-    "forges",
-    "offers-anything",
-    "floods",
-    "meddles-in-jobs",
-    "meddles-in-messages",
-];
-/// Those of them that faults draw. The last is drawn with the messages about which it lies.
-pub const LIARS_DRAWN: usize = LIARS.len() - 1;
+const _: () = assert!(STRANGERS.len() == NOISES.len() && LIARS.len() == LIES.len());
 
 /// An adversary of this name; none if there is no such name. A liar is the node of this
 /// host.

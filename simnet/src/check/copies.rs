@@ -6,7 +6,7 @@
 
 use super::{Checker, Observed};
 use crate::cluster::Cluster;
-use crate::data::{Item, Written};
+use crate::cluster::data::{Item, Written};
 use crate::host::Host;
 use orbweave_core::cordon::Service;
 use orbweave_core::durability::COPIES;

@@ -1,7 +1,7 @@
 //! What a host knows, by what is on its disk or on its way there.
 
-use super::reader::disk_key;
 use crate::cluster::Cluster;
+use crate::cluster::reader::disk_key;
 use orbweave_core::WorkloadSpec;
 use orbweave_core::allotment::Allotment;
 use orbweave_core::claim::Claim;

@@ -6,7 +6,7 @@
 
 use super::{Checker, Observed};
 use crate::cluster::Cluster;
-use crate::mail::Sent;
+use crate::cluster::messages::Sent;
 use orbweave_core::io::Write;
 use orbweave_core::letter::Letter;
 use orbweave_core::messages::custody::CustodyMessage;

@@ -3,9 +3,9 @@
 //! that it ever acknowledged, or a newer one.
 
 use super::knowledge::Known;
-use super::reader::order;
 use super::{Checker, Observed};
 use crate::cluster::Cluster;
+use crate::cluster::reader::order;
 use orbweave_core::Output;
 use orbweave_core::message::Message;
 use orbweave_model::{Hash, Hlc, NodeId, wire};

@@ -9,9 +9,9 @@
 //! those of two zones, and those that are for a part of all, are not meant.
 
 use super::knowledge::Known;
-use super::reader::{node_life, order};
 use super::{Checker, Observed};
 use crate::cluster::Cluster;
+use crate::cluster::reader::{node_life, order};
 use orbweave_core::io::SyncId;
 use orbweave_core::report::StoreVersion;
 use orbweave_core::{EventKind, Output};

@@ -12,9 +12,9 @@
 //! - What the node believes is what its disk holds or is about to.
 
 use super::knowledge::Known;
-use super::reader::{disk_key, node_life, order};
 use super::{Checker, Observed};
 use crate::cluster::Cluster;
+use crate::cluster::reader::{disk_key, node_life, order};
 use crate::lookup::Lookup;
 use orbweave_core::Output;
 use orbweave_core::io::Write;

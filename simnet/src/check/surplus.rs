@@ -9,13 +9,12 @@
 
 use super::{Checker, Observed};
 use crate::cluster::Cluster;
+use crate::cluster::network::paths::is_judged;
 use orbweave_core::{EventKind, Node, Output};
 use orbweave_model::{Mono, WorkloadName};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// The settling time after a real split: nodes redial each other at least once a minute.
-const AFTER_SPLIT: Duration = Duration::from_secs(75);
 /// A node that was really dead or frozen may be declared down until this long after it is back.
 const AFTER_RETURN: Duration = Duration::from_secs(30);
 /// In a handover the old instance drains for two seconds after its holder learns of the new one.
@@ -69,11 +68,6 @@ impl Checker for Surplus {
         }
         Ok(())
     }
-}
-
-/// Whether the link graph is connected and has settled.
-pub(crate) fn is_judged(cluster: &Cluster) -> bool {
-    cluster.connected_for().is_some_and(|time| time >= AFTER_SPLIT)
 }
 
 impl Surplus {

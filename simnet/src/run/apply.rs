@@ -2,9 +2,9 @@
 
 use super::Stage;
 use crate::adversary;
-use crate::check::order;
+use crate::cluster::outputs::BAD;
+use crate::cluster::reader::order;
 use crate::disk::Disk;
-use crate::outputs::BAD;
 use crate::schedule::{Action, Deploy, Kind, ServiceLine, Timed, WeatherLine};
 use crate::world::BEGIN;
 use orbweave_core::cordon::Cordon;

@@ -2,7 +2,7 @@
 
 use super::Stage;
 use crate::check;
-use crate::data::{CONTAINER, STORE};
+use crate::cluster::data::{CONTAINER, STORE};
 use crate::disk::Disk;
 use crate::schedule::{DataAction, DataKind, ServiceLine};
 use orbweave_core::cordon::Service;

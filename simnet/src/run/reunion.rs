@@ -2,8 +2,9 @@
 
 use crate::check;
 use crate::cluster::Cluster;
+use crate::cluster::network::StreamId;
+use crate::cluster::reader::order;
 use crate::lookup::Lookup;
-use crate::network::StreamId;
 use orbweave_core::io::SyncId;
 use orbweave_model::Hash;
 use orbweave_state::record::{Record, RecordId};
@@ -70,7 +71,7 @@ impl Measuring {
                 .collect();
             for (id, record) in &view {
                 match newest.get(id) {
-                    Some(held) if check::order(held) >= check::order(record) => {}
+                    Some(held) if order(held) >= order(record) => {}
                     _ => drop(newest.insert(id.clone(), record.clone())),
                 }
             }

@@ -1,6 +1,7 @@
 //! Within which bounds the parts of a scenario make sense: beyond them, a figure of a file
 //! would overflow somewhere in the run. Each check names the field and what is wrong.
 
+use super::adversaries;
 use super::{Action, Hosts, Kills, Net, Place, Sky, TIME_MAX_S, Window};
 use orbweave_core::messages::{BODY_BYTES_MAX, Topic};
 use orbweave_model::{Label, NodeId, Selector, Wall, WorkloadName, limit};
@@ -153,7 +154,7 @@ impl Action {
                 Ok(())
             }
             Self::Admit { adversary, .. } => {
-                let all = crate::adversary::STRANGERS.iter().chain(&crate::adversary::LIARS);
+                let all = adversaries::STRANGERS.iter().chain(&adversaries::LIARS);
                 if all.clone().any(|name| name == adversary) {
                     return Ok(());
                 }

@@ -9,8 +9,8 @@ mod paths;
 mod people;
 mod stores;
 
+use super::adversaries;
 use super::{Action, FaultOptions, Hosts, Kind, Net, Schedule, Timed, WeatherLine};
-use crate::adversary;
 use crate::dice::Dice;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -128,8 +128,8 @@ fn kinds(dice: &mut Dice, options: &FaultOptions) -> BTreeSet<Kind> {
 fn available(kind: Kind) -> bool {
     let any = |of: &[&str]| !of.is_empty();
     match kind {
-        Kind::Stranger => any(&adversary::STRANGERS),
-        Kind::Liar => any(&adversary::LIARS),
+        Kind::Stranger => any(&adversaries::STRANGERS),
+        Kind::Liar => any(&adversaries::LIARS),
         // They are drawn by themselves.
         Kind::Clone => false,
         _ => true,
@@ -385,7 +385,7 @@ impl<'a> Draw<'a> {
             }
             Kind::Stranger => {
                 let node = self.one();
-                self.admit(kind, at, node, &adversary::STRANGERS);
+                self.admit(kind, at, node, &adversaries::STRANGERS);
             }
             Kind::Liar => self.lie(at),
             Kind::GatewaysLost => {
@@ -414,7 +414,7 @@ impl<'a> Draw<'a> {
         if (self.liars.len() + 1) * LIARS_ONE_IN <= self.first || self.liars.contains(&node) {
             self.liars.insert(node);
             let node = self.name(node);
-            self.admit(Kind::Liar, at, node, &adversary::LIARS[..adversary::LIARS_DRAWN]);
+            self.admit(Kind::Liar, at, node, &adversaries::LIARS[..adversaries::LIARS_DRAWN]);
         }
     }
 

@@ -14,6 +14,7 @@
 //! ```
 
 mod action;
+pub(crate) mod adversaries;
 mod bounds;
 mod data;
 mod draw;

@@ -13,13 +13,15 @@ mod plot;
 mod read;
 mod several;
 mod shrinking;
+mod source;
 mod swarm;
 mod threads;
 mod wall;
 
 use clap::{Args, Parser, Subcommand};
 use orbweave_simnet::schedule::{Scenario, TIME_MAX_S};
-use orbweave_simnet::{FaultOptions, RunOptions, Schedule};
+use orbweave_simnet::{FaultOptions, RunOptions};
+use source::{Mode, Source};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -146,31 +148,6 @@ struct Drawn {
     /// Draw joins, drains, permanent losses and revocations under key and object operations, on 3 to 6 nodes
     #[arg(long, conflicts_with_all = ["paths", "nodes"])]
     stores: bool,
-}
-
-/// The kind of scenario that seeds draw.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Mode {
-    General,
-    Paths,
-    Stores,
-}
-
-/// The source of a seed's scenario.
-struct Source {
-    options: RunOptions,
-    mode: Mode,
-}
-
-impl Source {
-    fn draw(&self, seed: u64) -> Scenario {
-        let RunOptions { nodes, faults } = &self.options;
-        match self.mode {
-            Mode::General => Schedule::draw_with_messages(seed, *nodes, faults).into(),
-            Mode::Paths => Scenario::draw(seed, *nodes, faults),
-            Mode::Stores => Scenario::draw_data(seed, faults),
-        }
-    }
 }
 
 impl Drawn {

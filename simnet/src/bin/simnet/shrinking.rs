@@ -1,6 +1,6 @@
 //! `simnet shrink`: a failing seed becomes a short scenario.
 
-use crate::Source;
+use crate::source::Source;
 use indicatif::ProgressBar;
 use orbweave_simnet::schedule::Scenario;
 use orbweave_simnet::{Run, Schedule, shrink};

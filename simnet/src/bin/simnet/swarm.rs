@@ -1,6 +1,7 @@
 //! `simnet swarm`: many seeds, one run a thread.
 
-use crate::{Mode, Source, shrinking, threads, wall};
+use crate::source::{Mode, Source};
+use crate::{shrinking, threads, wall};
 use indicatif::{ProgressBar, ProgressStyle};
 use orbweave_simnet::run::{Coverage, Recovery};
 use orbweave_simnet::{FaultOptions, Report, Run};

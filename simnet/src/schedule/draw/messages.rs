@@ -4,8 +4,8 @@
 //! own: all else stays what it is without them.
 
 use super::Draw;
-use crate::adversary::LIARS;
 use crate::dice::Dice;
+use crate::schedule::adversaries::LIARS;
 use crate::schedule::{Action, Deploy, PublishLine, Timed, TopicsLine};
 use orbweave_core::messages::Urgency;
 

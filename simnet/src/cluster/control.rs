@@ -1,10 +1,10 @@
 //! What a test does to a cluster: start, kill, freeze, cut, heal, submit.
 
-use crate::check::Observed;
-use crate::cluster::{Cluster, luck};
+use super::event::Job;
+use super::observe::Observed;
+use super::{Cluster, Due, luck};
 use crate::host::Host;
 use crate::link::Weather;
-use crate::step::{Due, Job};
 use orbweave_core::io::CommandId;
 use orbweave_core::job::source::Source;
 use orbweave_core::job::ticket::JobSpec;

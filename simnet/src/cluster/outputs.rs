@@ -1,8 +1,8 @@
 //! What the surroundings do with what a node puts out.
 
-use crate::cluster::Cluster;
+use super::event::Job;
+use super::{Cluster, Due};
 use crate::host::Instance;
-use crate::step::{Due, Job};
 use crate::transfer::{Line, Ticket};
 use orbweave_core::io::{LotInput, LotOutput, RunLot, Start, Write};
 use orbweave_core::job::ticket::Pack;

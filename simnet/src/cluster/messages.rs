@@ -1,12 +1,12 @@
 //! What instances publish and what they make of the messages that they get: a few are refused, most are taken a
 //! moment later. Who took what is written down here, outside the nodes.
 
-use crate::cluster::Cluster;
-use crate::step::Job;
+use super::Cluster;
+use super::event::{Handling, Job};
 use orbweave_core::Input;
 use orbweave_core::io::CommandId;
-use orbweave_core::messages::{Delivery, DeliveryId, MessageId, MessageOutput, Publication};
-use orbweave_model::{InstanceId, Mono, WorkloadName};
+use orbweave_core::messages::{Delivery, MessageId, MessageOutput, Publication};
+use orbweave_model::{Mono, WorkloadName};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -34,15 +34,6 @@ pub(crate) struct Sent {
     pub host: usize,
     pub at: Mono,
     pub publication: Publication,
-}
-
-/// An instance that is at a message.
-#[derive(Debug)]
-pub(crate) struct Handling {
-    id: DeliveryId,
-    instance: InstanceId,
-    message: MessageId,
-    workload: WorkloadName,
 }
 
 impl Mail {

@@ -1,8 +1,8 @@
 //! Since when nothing was wrong: some things are promised only while the surroundings
 //! behave.
 
-use super::Observed;
-use crate::cluster::Cluster;
+use super::Cluster;
+use super::observe::Observed;
 use orbweave_model::Mono;
 use std::collections::BTreeSet;
 use std::time::Duration;

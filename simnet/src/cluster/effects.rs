@@ -2,8 +2,8 @@
 //! number may come twice, nor one that is lower than what was acknowledged before it was asked
 //! for. So it shows whether an effect of a holder counts that lost its slot.
 
-use crate::cluster::Cluster;
-use crate::step::Job;
+use super::Cluster;
+use super::event::Job;
 use orbweave_core::Input;
 use orbweave_core::io::CommandId;
 use orbweave_core::vault::{Operation, Outcome};

@@ -1,7 +1,7 @@
 //! The part of QUIC that path selection observes and depends on: acknowledgements, probes after a loss,
 //! keep-alives, and streams that survive a change of path. There is no congestion control.
 
-use crate::network::Packet;
+use crate::cluster::network::Packet;
 use orbweave_model::Mono;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

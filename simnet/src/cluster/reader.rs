@@ -2,8 +2,8 @@
 //! the keys of the mesh and the rule that the higher reading counts, and not by asking
 //! the code that is checked.
 
+use super::Cluster;
 use crate::cbor::tokens;
-use crate::cluster::Cluster;
 use crate::lookup::Lookup;
 use orbweave_core::node_info::NodeInfo;
 use orbweave_model::{Hash, Hlc, MeshId, NodeId, PublicKey, Signature, wire};

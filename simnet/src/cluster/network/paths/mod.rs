@@ -11,6 +11,7 @@ mod graph;
 mod internet;
 
 pub(crate) use driver::Udp;
+pub(crate) use graph::is_judged;
 
 use crate::cluster::{Cluster, luck};
 use crate::schedule::PathsPlan;

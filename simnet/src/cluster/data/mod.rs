@@ -2,17 +2,17 @@
 //! outside the nodes.
 //!
 //! Most keys and objects are written once, so that no later write hides their loss. A few objects are
-//! overwritten and deleted all the time, as the keys of [`stores`](crate::stores) are.
+//! overwritten and deleted all the time, as the keys of [`stores`](crate::cluster::stores) are.
 
 mod bytes;
 mod upload;
 
-use crate::cluster::Cluster;
+use super::Cluster;
+use super::event::{Answer, Job, Step};
 use crate::history::{self, Call, Op};
 use crate::schedule::DataPlan;
-use crate::step::Job;
 use orbweave_core::Input;
-use orbweave_core::durability::{FetchOutcome, StoreError};
+use orbweave_core::durability::StoreError;
 use orbweave_core::io::CommandId;
 use orbweave_core::object::{self, ObjectChange, ObjectEntry};
 use orbweave_core::register::{StoreOperation, StoreOutcome, StoreRequest};
@@ -36,8 +36,6 @@ const OBJECTS_MAX: usize = 300;
 const AUDIT_BATCH: usize = 200;
 /// How often a frozen host's steps are postponed.
 const FROZEN_POLL: Duration = Duration::from_millis(200);
-
-type Answer = Result<StoreOutcome, StoreError>;
 
 /// A key or an object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -130,31 +128,6 @@ enum Waiting {
         items: Vec<Item>,
         uploads: Vec<u64>,
     },
-}
-
-/// Something that a host does later.
-#[derive(Debug)]
-pub(crate) enum Step {
-    Operate,
-    Sweep,
-    Answered(u64, Answer),
-    /// An upload has reached another host, in this incarnation. None if the transfer failed to start.
-    Sent {
-        upload: u64,
-        to: usize,
-        life: Option<u32>,
-    },
-    Commit(u64),
-    /// A download from a host in this incarnation ends. `fetch` is the core's request, if it made one.
-    Downloaded {
-        workload: WorkloadName,
-        upload: u64,
-        from: (usize, u32),
-        fetch: Option<u64>,
-    },
-    Fetched(u64, FetchOutcome),
-    /// An upload that the index no longer names is deleted.
-    Discard(WorkloadName, u64),
 }
 
 impl Data {

@@ -1,74 +1,17 @@
 //! One step: the next thing that is due, and what it does to whom.
 
-use crate::check::Observed;
-use crate::cluster::Cluster;
-use crate::data::Step;
+use super::event::Job;
+use super::observe::Observed;
+use super::{Cluster, Due};
 use crate::disk::RETRY;
-use crate::link::Parcel;
-use crate::mail::Handling;
-use crate::network::Packet;
-use crate::transfer::Ticket;
 use orbweave_core::durability::StoreEvent;
-use orbweave_core::io::{LotOutput, SyncId};
+use orbweave_core::io::LotOutput;
 use orbweave_core::{ExecutorEvent, Input};
-use orbweave_model::{Hash, InstanceId, Mono, WorkloadName};
+use orbweave_model::Mono;
 use std::time::Duration;
 
 /// A node that wants to be woken this often at one moment spins.
 const WAKES_MAX: u32 = 10_000;
-
-/// What the queue holds.
-#[derive(Debug)]
-pub(crate) enum Due {
-    /// A node wants to be woken; stale unless its host is armed for this very time.
-    Wake(u32),
-    Arrival(Parcel<Packet>),
-    /// Something of one life of a host.
-    Job {
-        host: u32,
-        life: u32,
-        job: Job,
-    },
-    Adversary(usize),
-    Transfer(Ticket),
-}
-
-/// What happens on a host by itself, later.
-#[derive(Debug)]
-pub(crate) enum Job {
-    /// A transaction is over.
-    Synced,
-    Fetched(Hash, Result<(), String>),
-    Compiled(Hash),
-    Executed(InstanceId, ExecutorEvent),
-    /// An instance of exclusive work counts.
-    Counts(InstanceId),
-    /// An instance uses the store that it shares with others.
-    UsesStore(InstanceId),
-    /// A step of its client of stored data.
-    Data(Box<Step>),
-    /// An instance is done with a message.
-    Handled(Box<Handling>),
-    /// A lot of a job ended.
-    Ran((WorkloadName, u32), Result<LotOutput, String>),
-    Linked {
-        peer: u32,
-    },
-    /// The link to that life of the peer is down, unless it answered meanwhile.
-    Silent {
-        peer: u32,
-        life: u32,
-    },
-    /// A peer closed its end of the link, unless there is another by now.
-    Closed {
-        peer: u32,
-    },
-    StreamFailed(SyncId),
-    /// The timer of its transport, in a run with paths.
-    Endpoint,
-    /// A peer answered with a new certificate.
-    Certified(Vec<u8>),
-}
 
 impl Cluster {
     /// Does the one thing that is next in an island, if it is due by `end`; says whether

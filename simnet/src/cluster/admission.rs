@@ -1,9 +1,9 @@
 //! The door of a node, as the production driver keeps it: who gets a link, and who gets a
 //! new certificate.
 
-use crate::cluster::Cluster;
-use crate::network::HANDSHAKE_ROUND_TRIPS;
-use crate::step::Job;
+use super::Cluster;
+use super::event::Job;
+use super::network::HANDSHAKE_ROUND_TRIPS;
 use orbweave_core::Input;
 use orbweave_model::NodeId;
 use orbweave_trust::Certificate;

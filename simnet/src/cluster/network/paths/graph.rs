@@ -13,6 +13,8 @@ use orbweave_model::Mono;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+/// The settling time after a real split: nodes redial each other at least once a minute.
+const AFTER_SPLIT: Duration = Duration::from_secs(75);
 /// Gateways and known addresses change without an event.
 const REVIEW_EVERY: Duration = Duration::from_secs(1);
 
@@ -96,7 +98,7 @@ impl Cluster {
         let is_relayed =
             is_connected && self.is_connected(&edges, &gateways, |i| !network.no_relay.contains(&i));
         let is_split = !is_connected || self.links.weather != Weather::default();
-        let (second, is_judged) = (self.time().as_secs(), !is_split && crate::check::is_judged(self));
+        let (second, is_judged) = (self.time().as_secs(), !is_split && is_judged(self));
         let Some(network) = &mut self.paths else { return };
         if second != network.graph.second {
             network.count(if is_judged { "seconds-judged" } else { "seconds-settling" });
@@ -154,4 +156,9 @@ impl Cluster {
     fn is_one_zone(&self, a: usize, b: usize) -> bool {
         self.hosts[a].options.zone == self.hosts[b].options.zone
     }
+}
+
+/// Whether the link graph is connected and has settled.
+pub(crate) fn is_judged(cluster: &Cluster) -> bool {
+    cluster.connected_for().is_some_and(|time| time >= AFTER_SPLIT)
 }

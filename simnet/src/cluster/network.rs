@@ -1,14 +1,16 @@
 //! Connections between hosts, and what travels on them.
 
-use crate::cluster::Cluster;
+pub(crate) mod paths;
+
+use super::event::Job;
+use super::{Cluster, Due};
 use crate::link::{Care, Class, Parcel};
-use crate::paths::Udp;
-use crate::step::{Due, Job};
 use orbweave_core::Input;
 use orbweave_core::io::SyncId;
 use orbweave_core::letter::Letter;
 use orbweave_core::message::Message;
 use orbweave_model::NodeId;
+use paths::Udp;
 use std::net::SocketAddr;
 use std::time::Duration;
 

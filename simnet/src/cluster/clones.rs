@@ -4,9 +4,9 @@
 //! original alone. As in production each peer has one link to that id: to whichever of the two came
 //! to it last. The one whose link another took over notices soon, and dials again.
 
-use crate::cluster::Cluster;
+use super::Cluster;
+use super::event::Job;
 use crate::host::HostOptions;
-use crate::step::Job;
 use orbweave_model::NodeId;
 use orbweave_state::record::Record;
 use std::net::SocketAddr;

@@ -1,10 +1,10 @@
 //! What instances do with the stores that they share: each reads and writes the same few keys, again and
 //! again. What they were told is written down here, outside the nodes.
 
-use crate::cluster::Cluster;
+use super::Cluster;
+use super::event::Job;
 use crate::history::{Call, Op, check};
 use crate::host::Instance;
-use crate::step::Job;
 use orbweave_core::Input;
 use orbweave_core::durability::StoreError;
 use orbweave_core::io::CommandId;

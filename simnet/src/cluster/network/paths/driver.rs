@@ -3,9 +3,9 @@
 use super::connection::{Connection, Segment};
 use super::dial::{Dial, Handshake};
 use crate::cluster::Cluster;
+use crate::cluster::event::Job;
+use crate::cluster::network::Packet;
 use crate::link::{Care, Parcel};
-use crate::network::Packet;
-use crate::step::Job;
 use orbweave_core::Input;
 use orbweave_model::{Mono, NodeId};
 use orbweave_paths::{Hop, Output, PathKind, Reason, Received, Route};

@@ -1,0 +1,23 @@
+//! The names of adversaries in schedules and scenario files.
+
+/// Those without a certificate, in the order of [`NOISES`](crate::adversary::NOISES).
+pub const STRANGERS: [&str; 4] = ["mutated", "replayed", "forged", "oversized"];
+/// Members with a valid certificate that lie, in the order of [`LIES`](crate::adversary::LIES).
+pub const LIARS: [&str; 14] = [
+    "claims-everything",
+    "inflates-epochs",
+    "dates-ahead",
+    "admits-everything",
+    "only-answers-probes",
+    "withholds",
+    "replays",
+    "accuses",
+    "falsifies-frames",
+    "forges",
+    "offers-anything",
+    "floods",
+    "meddles-in-jobs",
+    "meddles-in-messages",
+];
+/// Those of them that faults draw. The last is drawn with the messages about which it lies.
+pub const LIARS_DRAWN: usize = LIARS.len() - 1;
