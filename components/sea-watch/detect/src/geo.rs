@@ -1,4 +1,6 @@
-use crate::utm::Utm;
+pub(crate) mod utm;
+
+use utm::Utm;
 
 /// Where an image lies.
 #[derive(Clone, Debug, PartialEq)]

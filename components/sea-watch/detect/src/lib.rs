@@ -53,15 +53,14 @@ mod raster;
 mod report;
 mod settings;
 pub mod threshold;
-mod utm;
 
 pub use cluster::{TARGETS_MAX, Target};
 pub use decode::{DecodeError, PIXELS_MAX, SIDE_MAX, decode};
+pub use geo::utm::Utm;
 pub use geo::{Georeference, LonLat, Projection};
 pub use raster::Raster;
 pub use report::{GEOJSON, JSON, Report};
 pub use settings::{Settings, SettingsError};
-pub use utm::Utm;
 
 use clutter::Scores;
 use threshold::Tail;

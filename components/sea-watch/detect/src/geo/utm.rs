@@ -1,4 +1,4 @@
-use crate::geo::LonLat;
+use super::LonLat;
 
 /// One zone of the Universal Transverse Mercator projection on WGS 84.
 #[derive(Clone, Copy, Debug, PartialEq)]
