@@ -18,9 +18,11 @@
 
 pub mod arrows;
 pub mod calls;
+pub mod cycles;
 pub mod docs;
 pub mod features;
 pub mod files;
+pub mod imports;
 pub mod licences;
 pub mod manifest;
 pub mod metadata;

@@ -1,8 +1,7 @@
 //! The parts of the deciding core: each is a folder of its sources, with a state of its own.
 
-use crate::Finding;
 use crate::rust_text::{code_only, lines_with, without_tests};
-use std::collections::{BTreeMap, BTreeSet};
+use crate::{Finding, imports};
 
 /// Where they lie.
 pub const CORE: &str = "node/core/src/";
@@ -88,33 +87,25 @@ pub fn findings(parts: &[Part], sources: &[(String, String)]) -> Vec<Finding> {
         .iter()
         .filter_map(|(path, text)| Some((&**path, path.strip_prefix(CORE)?, code_only(text))))
         .collect();
-    let aliases = core
-        .iter()
-        .find(|(_, file, _)| *file == "lib.rs")
-        .map_or(BTreeMap::new(), |(.., code)| aliases(code));
+    let imports = imports::between_parts(&format!("{CORE}lib.rs"), sources);
     let mut findings = Vec::new();
-    let mut arrows: BTreeMap<&str, BTreeSet<String>> = BTreeMap::new();
     for part in parts {
         let mut lines = 0;
         let files = core.iter().filter(|(_, file, _)| file.split('/').next() == Some(part.name));
-        for (path, file, code) in files.filter(|(_, file, _)| !is_test(file)) {
+        for (path, _, code) in files.filter(|(_, file, _)| !is_test(file)) {
             let code = without_tests(code);
             let count = code.trim_end().lines().count();
             lines += count;
             if count > FILE_LINES_MAX {
                 findings.push(Finding::new(*path, format!("{count} lines, more than {FILE_LINES_MAX}")));
             }
-            let up = "super::".repeat(file.matches('/').count() + usize::from(!file.ends_with("/mod.rs")));
-            for (line, name) in used(&code, &up) {
-                let name = aliases.get(&name).cloned().unwrap_or(name);
-                if name != part.name {
-                    if !part.uses.contains(&&*name) {
-                        findings.push(Finding::at(path, line, format!("{} must not use {name}", part.name)));
-                    }
-                    arrows.entry(part.name).or_default().insert(name);
-                }
-            }
             findings.extend(part.state.iter().flat_map(|state| open_fields(path, &code, state)));
+        }
+        for import in imports.iter().filter(|import| import.from == part.name) {
+            if !part.uses.contains(&&*import.to) {
+                let what = format!("{} must not use {}", part.name, import.to);
+                findings.push(Finding::at(&import.file, import.line, what));
+            }
         }
         if lines == 0 {
             findings.push(Finding::new(part.name, "no such part"));
@@ -123,57 +114,7 @@ pub fn findings(parts: &[Part], sources: &[(String, String)]) -> Vec<Finding> {
             findings.push(Finding::new(part.name, format!("{lines} lines, more than {PART_LINES_MAX}")));
         }
     }
-    let reaches_itself = |part: &&Part| reached(&arrows, part.name).contains(part.name);
     findings
-        .extend(parts.iter().filter(reaches_itself).map(|part| Finding::new(part.name, "is in a circle")));
-    findings
-}
-
-/// The modules that the crate offers under another path than their own: each with its part.
-fn aliases(lib: &str) -> BTreeMap<String, String> {
-    let mut aliases = BTreeMap::new();
-    for (at, _) in lib.match_indices("pub use ") {
-        let item = lib[at + "pub use ".len()..].split(';').next().unwrap_or_default();
-        let Some((part, names)) = item.split_once("::{") else { continue };
-        let names = names.trim_end().trim_end_matches('}').split(',').map(str::trim);
-        aliases.extend(names.filter(|name| !name.is_empty()).map(|name| (name.to_owned(), part.to_owned())));
-    }
-    aliases
-}
-
-/// The modules of the crate that some code names, each with its line: from the crate's root, or by the
-/// way `up` to it.
-fn used(code: &str, up: &str) -> Vec<(usize, String)> {
-    let mut used = Vec::new();
-    for begin in ["crate::", up] {
-        for (at, _) in code.match_indices(begin) {
-            let (before, rest) = (&code[..at], &code[at + begin.len()..]);
-            if before.ends_with(|c: char| c.is_alphanumeric() || "_:".contains(c)) {
-                continue;
-            }
-            let line = before.lines().count().max(1);
-            used.extend(names(rest).into_iter().map(|name| (line, name)));
-        }
-    }
-    used
-}
-
-/// The first names of a path, or of each path in braces.
-fn names(path: &str) -> Vec<String> {
-    let first =
-        |path: &str| path.chars().take_while(|c| c.is_alphanumeric() || *c == '_').collect::<String>();
-    let Some(group) = path.strip_prefix('{') else { return vec![first(path)] };
-    let (mut depth, mut names) = (0, vec![String::new()]);
-    for c in group.chars() {
-        match c {
-            '{' => depth += 1,
-            '}' if depth == 0 => break,
-            '}' => depth -= 1,
-            ',' if depth == 0 => names.push(String::new()),
-            c => names.iter_mut().last().into_iter().for_each(|name| name.push(c)),
-        }
-    }
-    names.iter().map(|name| first(name.trim())).filter(|name| !name.is_empty()).collect()
 }
 
 /// Fields of a part's state that others could name.
@@ -186,19 +127,6 @@ fn open_fields(path: &str, code: &str, state: &str) -> Vec<Finding> {
     };
     let open = lines.iter().flat_map(fields);
     open.map(|line| Finding::at(path, line, format!("others can look into {state}"))).collect()
-}
-
-/// All that a part uses, directly or through others.
-fn reached(arrows: &BTreeMap<&str, BTreeSet<String>>, from: &str) -> BTreeSet<String> {
-    let (mut reached, mut next) = (BTreeSet::new(), vec![from.to_owned()]);
-    while let Some(part) = next.pop() {
-        for other in arrows.get(&*part).into_iter().flatten() {
-            if reached.insert(other.clone()) {
-                next.push(other.clone());
-            }
-        }
-    }
-    reached
 }
 
 fn is_test(file: &str) -> bool {

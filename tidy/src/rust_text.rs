@@ -54,7 +54,7 @@ pub fn lines_with(code: &str, word: &str) -> Vec<usize> {
         .collect()
 }
 
-fn is_word(c: char) -> bool {
+pub(crate) fn is_word(c: char) -> bool {
     c.is_alphanumeric() || c == '_'
 }
 

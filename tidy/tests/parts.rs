@@ -46,13 +46,6 @@ fn an_arrow_that_is_not_drawn_is_found() {
 }
 
 #[test]
-fn a_circle_is_found() {
-    let findings = found("use crate::high::X;", "use crate::two::Y;");
-    assert!(findings.contains(&"low: is in a circle".to_owned()), "{findings:?}");
-    assert!(findings.contains(&"high: is in a circle".to_owned()), "{findings:?}");
-}
-
-#[test]
 fn a_state_that_others_can_look_into_is_found() {
     let high =
         "pub struct High {\n    a: u8,\n    pub(crate) b: u8,\n}\npub struct View {\n    pub c: u8,\n}";
