@@ -32,9 +32,11 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
     ("orbweave-net", &["orbweave-model", "orbweave-trust", "orbweave-links", "orbweave-paths"]),
     ("orbweave-wasm", &["orbweave-model", "orbweave-trust"]),
     ("orbweave-providers", &["orbweave-model", "orbweave-core", "orbweave-wasm"]),
+    ("orbweave-failure", &[]),
     (
         "orbweave-input",
         &[
+            "orbweave-failure",
             "orbweave-model",
             "orbweave-contact",
             "orbweave-links",
@@ -73,11 +75,25 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
         ],
     ),
     (
-        "orbweave-cli",
+        "orbweave-demo",
         &[
             "orbweave-model",
             "orbweave-trust",
             "orbweave-contact",
+            "orbweave-state",
+            "orbweave-core",
+            "orbweave-input",
+            "orbweave-ingress",
+            "orbweave-host",
+        ],
+    ),
+    (
+        "orbweave-cli",
+        &[
+            "orbweave-failure",
+            "orbweave-demo",
+            "orbweave-model",
+            "orbweave-trust",
             "orbweave-state",
             "orbweave-links",
             "orbweave-scheduler",

@@ -6,10 +6,12 @@ mod help;
 mod job;
 pub(crate) mod line;
 mod network;
-mod node;
+pub(crate) mod node;
 mod node_flags;
+pub(crate) mod parse;
 mod quota;
-mod trust;
+pub(crate) mod store;
+pub(crate) mod trust;
 mod uses;
 mod work;
 
@@ -24,10 +26,11 @@ pub use trust::{GrantArgs, RevokeArgs};
 pub use uses::*;
 pub use work::*;
 
-use super::failure::Failure;
-use super::output::Format;
+use crate::output::Format;
 use clap::{Args, Parser, Subcommand};
 use clap_complete::Shell;
+use orbweave_demo::DemoArgs;
+use orbweave_failure::Failure;
 use orbweave_host::api::Client;
 use orbweave_host::state_dir::StateDir;
 use orbweave_input::component::registry::PlainHttp;
@@ -511,21 +514,4 @@ pub struct EventsArgs {
     /// Output format; JSON has one object per line
     #[command(flatten)]
     pub output: OutputArg,
-}
-
-/// `demo`
-#[derive(Debug, Clone, Args)]
-pub struct DemoArgs {
-    /// Run the whole demo without a browser, and print the result as one line of JSON
-    #[arg(long)]
-    pub headless: bool,
-    /// Run the short demo: five nodes, two of which fail under load
-    #[arg(long, conflicts_with = "headless")]
-    pub quick: bool,
-    /// Run the short demo, and print the result as one line of JSON
-    #[arg(long)]
-    pub json: bool,
-    /// Leave the nodes running, and print how to reach them; without --headless this runs the short demo
-    #[arg(long)]
-    pub keep: bool,
 }

@@ -1,16 +1,19 @@
 //! `job`: components that run to their end, and what they leave behind.
 
-use super::args::{JobCancelArgs, JobCommand, JobGetArgs, JobLogsArgs, ListArgs};
-use super::failure::Failure;
-use super::job_json;
-use super::job_output::print_all;
-use super::naming::no_job;
-use super::output::{self, Format, Paint, cell, table};
-use super::wait::unless_interrupted;
-use super::{job_run, release};
+pub(crate) mod input;
+pub(crate) mod json;
+pub(crate) mod submit;
+pub(crate) mod task_output;
+
+use crate::args::{JobCancelArgs, JobCommand, JobGetArgs, JobLogsArgs, ListArgs};
+use crate::client::interrupt::unless_interrupted;
+use crate::client::naming::no_job;
+use crate::output::{self, Format, Paint, cell, table};
+use crate::signing;
 use http::StatusCode;
 use indicatif::{ProgressBar, ProgressStyle};
 use orbweave_core::job::ticket::{JobOptions, JobSpec};
+use orbweave_failure::Failure;
 use orbweave_host::api::job::{JobState, JobView, LotView};
 use orbweave_host::api::types::{NodeState, NodeView, Status};
 use orbweave_host::api::{ApiError, Client, ClientError};
@@ -19,6 +22,7 @@ use orbweave_model::{Hlc, NodeId, Wall, WorkloadName, limit};
 use orbweave_state::record::{Record, RecordKind};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use task_output::print_all;
 
 /// How often the stewards are asked, at first and at most.
 const INTERVAL: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
@@ -30,7 +34,7 @@ const FAILED: u8 = 1;
 /// Does what was said.
 pub async fn run(client: &Client, dir: &StateDir, command: JobCommand) -> Result<(), Failure> {
     match command {
-        JobCommand::Run(args) => job_run::run(client, dir, *args).await,
+        JobCommand::Run(args) => submit::run(client, dir, *args).await,
         JobCommand::Ls(args) => list(client, args).await,
         JobCommand::Get(args) => get(client, args).await,
         JobCommand::Logs(args) => logs(client, args).await,
@@ -39,16 +43,16 @@ pub async fn run(client: &Client, dir: &StateDir, command: JobCommand) -> Result
 }
 
 /// Waits for a job, and says what came of it.
-pub(super) async fn finish(client: &Client, name: &WorkloadName, format: Format) -> Result<(), Failure> {
+pub(crate) async fn finish(client: &Client, name: &WorkloadName, format: Format) -> Result<(), Failure> {
     let job = until_over(client, name).await?;
     match format {
-        Format::Json => job_json::print(client, &job).await?,
+        Format::Json => json::print(client, &job).await?,
         Format::Text => print_all(client, &job, None).await?,
     }
     verdict(&job)
 }
 
-pub(super) async fn ticket_of(
+pub(crate) async fn ticket_of(
     client: &Client,
     status: &Status,
     name: &WorkloadName,
@@ -59,7 +63,7 @@ pub(super) async fn ticket_of(
     Ok((ticket, spec))
 }
 
-pub(super) async fn hand_in_ticket(
+pub(crate) async fn hand_in_ticket(
     client: &Client,
     operator: &orbweave_trust::SecretKey,
     status: &Status,
@@ -78,7 +82,7 @@ pub(super) async fn hand_in_ticket(
 }
 
 /// Waits until every lot has an end, and shows how far it is.
-pub(super) async fn until_over(client: &Client, name: &WorkloadName) -> Result<JobView, Failure> {
+pub(crate) async fn until_over(client: &Client, name: &WorkloadName) -> Result<JobView, Failure> {
     let goes_on = || {
         format!("{name} goes on: see `orbweave job get {name}`, or end it with `orbweave job cancel {name}`")
     };
@@ -139,7 +143,7 @@ async fn watch(client: &Client, name: &WorkloadName) -> Result<JobView, Failure>
     }
 }
 
-pub(super) async fn find(client: &Client, name: &WorkloadName) -> Result<Option<JobView>, Failure> {
+pub(crate) async fn find(client: &Client, name: &WorkloadName) -> Result<Option<JobView>, Failure> {
     Ok(look(client, name).await?)
 }
 
@@ -150,7 +154,7 @@ async fn look(client: &Client, name: &WorkloadName) -> Result<Option<JobView>, C
     }
 }
 
-pub(super) async fn one(client: &Client, name: &WorkloadName) -> Result<JobView, Failure> {
+pub(crate) async fn one(client: &Client, name: &WorkloadName) -> Result<JobView, Failure> {
     match find(client, name).await? {
         Some(job) => Ok(job),
         None => Err(no_job(client, name).await),
@@ -158,7 +162,7 @@ pub(super) async fn one(client: &Client, name: &WorkloadName) -> Result<JobView,
 }
 
 /// The exit code says whether all went well.
-pub(super) fn verdict(job: &JobView) -> Result<(), Failure> {
+pub(crate) fn verdict(job: &JobView) -> Result<(), Failure> {
     let name = &job.name;
     let failure = match job.state {
         JobState::Succeeded | JobState::Running => return Ok(()),
@@ -257,7 +261,7 @@ async fn logs(client: &Client, args: JobLogsArgs) -> Result<(), Failure> {
         )));
     }
     match args.output.format {
-        Format::Json => job_json::print_lines(client, &job, args.task).await?,
+        Format::Json => json::print_lines(client, &job, args.task).await?,
         Format::Text => print_all(client, &job, args.task).await?,
     }
     // Whoever reads a file later must be able to rely on it being whole.
@@ -278,7 +282,7 @@ async fn logs(client: &Client, args: JobLogsArgs) -> Result<(), Failure> {
 }
 
 /// Of what people want of a job most of its stewards must hear.
-pub(super) fn must_be_heard(job: &JobView, nodes: &[NodeView]) -> Result<(), Failure> {
+pub(crate) fn must_be_heard(job: &JobView, nodes: &[NodeView]) -> Result<(), Failure> {
     let away = away(&job.stewards, nodes);
     if job.stewards.len() - away.len() > job.stewards.len() / 2 {
         return Ok(());
@@ -289,7 +293,7 @@ pub(super) fn must_be_heard(job: &JobView, nodes: &[NodeView]) -> Result<(), Fai
 }
 
 /// Those of some stewards that are not there.
-pub(super) fn away(stewards: &[NodeId], nodes: &[NodeView]) -> Vec<String> {
+pub(crate) fn away(stewards: &[NodeId], nodes: &[NodeView]) -> Vec<String> {
     let is_away = |node: &&NodeView| {
         stewards.contains(&node.id) && matches!(node.state, NodeState::Down | NodeState::Left)
     };
@@ -297,7 +301,7 @@ pub(super) fn away(stewards: &[NodeId], nodes: &[NodeView]) -> Vec<String> {
 }
 
 async fn cancel(client: &Client, dir: &StateDir, args: JobCancelArgs) -> Result<(), Failure> {
-    let operator = release::operator_key(dir, args.operator_key.as_deref())?;
+    let operator = signing::operator_key(dir, args.operator_key.as_deref())?;
     let (name, status) = (&args.name, client.get::<Status>("/v1/status").await?);
     let job = one(client, name).await?;
     if job.tasks_over == job.tasks {

@@ -3,82 +3,44 @@
 //! Results go to standard output, everything else to standard error. The exit code is
 //! 0 when it was done, 1 when it was not, 2 when the command was not understood.
 
-mod advice;
+mod admin;
 mod args;
-mod call;
-pub mod changes;
-mod cordon;
-mod daemon;
-pub mod demo;
-mod deploy;
-mod describe;
-mod doctor;
-mod drain;
-mod failure;
-mod follow;
-mod former;
-mod init;
+mod client;
+mod inspect;
 mod job;
-mod job_input;
-mod job_json;
-mod job_output;
-mod job_run;
-mod join;
-mod join_failure;
-mod list;
-mod log_lines;
-mod manifests;
-mod mentions;
-mod messages;
-mod naming;
-mod network;
+mod logs;
+mod node;
 mod output;
-mod parse;
-mod paths;
-mod plan;
-mod progress;
-mod provider;
-mod push;
-mod quota;
-mod redact;
-mod release;
-mod remedy;
-mod rollout;
-mod scale;
-mod secret;
-mod settings;
-mod silence;
-mod status;
+mod signing;
 mod store;
-mod store_data;
-mod store_list;
-mod store_recover;
-mod support;
-mod tail;
 #[cfg(test)]
 mod tests;
-mod ticket;
-mod trust;
-mod ui;
-pub mod up;
-mod uses;
-mod voters;
-mod wait;
-mod why;
-mod wishes;
-mod zones;
+mod workload;
 
-pub use args::{Cli, Command, DemoArgs};
-pub use failure::Failure;
+pub use args::{Cli, Command};
+pub use node::up;
+pub use node::up::UpOptions;
+#[doc(inline)]
+pub use orbweave_demo as demo;
+pub use orbweave_demo::DemoArgs;
+pub use orbweave_failure::Failure;
 pub use orbweave_input::component::interfaces;
-pub use up::UpOptions;
+pub use workload::changes;
 
+use admin::{cordon, quota, ticket, trust};
 use args::line::{self, Action, AddedCommand, Line};
+use args::parse;
+use inspect::{describe, doctor, list, messages, status, support, ui, why, zones};
+use logs::follow;
+use node::{daemon, init, join};
 use orbweave_host::api::Client;
 use orbweave_host::state_dir::StateDir;
+use output::{failure, hints};
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::process::ExitCode;
+use store::voters;
+use workload::{call, deploy, plan, provider, push, rollout, scale, secret};
 
 /// Reads the command line, does what it says, and prints the error if there is one.
 pub fn run() -> ExitCode {
@@ -112,7 +74,7 @@ fn state_dir(global: &args::GlobalArgs) -> Result<StateDir, Failure> {
     let dir = StateDir::locate(global.dir.clone())?;
     let usual = std::env::var_os("ORBWEAVE_DIR").map(PathBuf::from);
     if global.dir.is_some() && global.dir != usual {
-        advice::is_for(dir.path());
+        hints::is_for(dir.path());
     }
     Ok(dir)
 }
@@ -132,7 +94,7 @@ async fn dispatch(Line { global, action }: Line) -> Result<(), Failure> {
             clap_complete::generate(shell, &mut line::command(), "orbweave", &mut script);
             return output::say_bytes(&script);
         }
-        Command::Demo(args) => return crate::demo::run(args).await.map_err(Failure::new),
+        Command::Demo(args) => return demo::run(args).await.map_err(Failure::new),
         _ => {}
     }
     let dir = state_dir(&global)?;
@@ -144,7 +106,7 @@ async fn dispatch(Line { global, action }: Line) -> Result<(), Failure> {
         Command::Join(args) => join::run(dir, args, &flags.node).await,
         Command::Ticket(args) => ticket::run(&client()?, args).await,
         Command::Deploy(args) => deploy::run(&client()?, &dir, args).await,
-        Command::Sign(args) => release::run(&dir, args).await,
+        Command::Sign(args) => signing::run(&dir, args).await,
         Command::Push(args) => push::run(args).await,
         Command::Delete(args) => deploy::delete(&client()?, &dir, args).await,
         Command::Ps(args) => list::ps(&client()?, args).await,

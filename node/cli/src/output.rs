@@ -1,10 +1,16 @@
 //! Output formatting: tables and colours for terminals, and JSON for scripts.
 
-use super::failure::Failure;
+pub(crate) mod failure;
+pub(crate) mod hints;
+pub(crate) mod progress;
+
 use comfy_table::presets::NOTHING;
 use comfy_table::{Cell, Color, Table};
 use indicatif::{ProgressBar, ProgressStyle};
+use orbweave_failure::Failure;
+use orbweave_host::api::finding::Finding;
 use orbweave_host::api::types::{NodeState, Phase, ZoneState};
+use orbweave_host::doctor::stores;
 use owo_colors::OwoColorize;
 use serde::Serialize;
 use std::io::{self, IsTerminal, Write};
@@ -168,6 +174,27 @@ pub fn spinner() -> ProgressBar {
     }
     bar.enable_steady_tick(std::time::Duration::from_millis(100));
     bar
+}
+
+/// Whether a finding makes `doctor` exit with 1. A mesh too small for three copies is a valid setup.
+pub fn fails(finding: &Finding) -> bool {
+    finding.is_wrong() && finding.code != stores::SINGLE_COPY
+}
+
+/// What a host says of a guest may have several lines, as a backtrace has. Those after the first are
+/// indented: none looks like a line of its own.
+pub fn host_text(text: &str) -> String {
+    text.lines().map(printable).collect::<Vec<_>>().join("\n    ")
+}
+
+/// What guests and peers wrote must not steer the terminal.
+pub fn printable(text: &str) -> String {
+    text.chars().map(|c| if c.is_control() && c != '\t' { '\u{fffd}' } else { c }).collect()
+}
+
+/// A name, or what else there is.
+pub fn named(name: &str, otherwise: &str) -> String {
+    if name.is_empty() { otherwise.to_owned() } else { name.to_owned() }
 }
 
 #[cfg(test)]

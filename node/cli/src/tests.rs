@@ -1,6 +1,6 @@
-use super::args::line::{self, Action, Flags, Line};
-use super::args::{Cli, Command, JobCommand, NodeArgs, NodeFlags, TicketCommand, UpArgs, ZoneArg};
-use super::settings::Settings;
+use crate::args::line::{self, Action, Flags, Line};
+use crate::args::{Cli, Command, JobCommand, NodeArgs, NodeFlags, TicketCommand, UpArgs, ZoneArg};
+use crate::node::settings::Settings;
 use clap::CommandFactory;
 use orbweave_input::manifest::jobs::Job;
 use orbweave_model::NodeId;

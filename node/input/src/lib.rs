@@ -4,12 +4,14 @@
 
 #[doc(hidden)]
 pub mod address;
+#[doc(hidden)]
+pub mod browser;
 pub mod component;
 pub mod exit_status;
-mod failure;
+mod location;
 pub mod manifest;
 mod nearest;
 pub mod words;
 
-pub use failure::Failure;
 pub use nearest::nearest;
+pub use orbweave_failure::Failure;

@@ -1,12 +1,21 @@
 //! What guests may use of the world outside the mesh, each behind a narrow trait. Who provides it is
 //! the driver's business; what is not provided is absent or denied.
 
-use crate::blobs::{Container, Containers};
-use crate::config_store::Config;
+pub(crate) mod blobstore;
+pub(crate) mod config;
+pub(crate) mod data;
+pub(crate) mod http;
+pub(crate) mod keyvalue;
+pub(crate) mod messaging;
+pub(crate) mod network;
+
 use crate::files::Files;
-use crate::outbound::HttpClient;
-use crate::sockets::Network;
-use crate::stores::{Store, Stores};
+use blobstore::{Container, Containers};
+use config::Config;
+use futures::future::BoxFuture;
+use http::HttpClient;
+use keyvalue::{Store, Stores};
+use network::Network;
 use std::sync::Arc;
 
 /// The providers of one workload. Begin with the default, which has none.
@@ -50,3 +59,6 @@ fn once<T: Clone>(opened: &mut Vec<(String, T)>, name: &str, open: impl FnOnce()
     }
     open().inspect(|new| opened.push((name.to_owned(), new.clone())))
 }
+
+/// An answer that comes later, or why there is none, in words.
+pub type Later<T> = BoxFuture<'static, std::result::Result<T, String>>;

@@ -1,22 +1,24 @@
 //! From verified bytes to a service.
 
 use crate::cache::Store;
+use crate::compile::loaded::Loaded;
+use crate::compile::loader::{Loader, Wanted, blocking};
+use crate::component::exports::Table;
+use crate::component::imports;
+use crate::component::outline::Outline;
 use crate::config::{InstanceLimits, RuntimeConfig};
-use crate::data::Data;
+use crate::cpu::fair::FairPool;
+use crate::cpu::ticker::Ticker;
 use crate::error::{LoadError, RuntimeError, StartError};
-use crate::exports::Table;
-use crate::fair::FairPool;
 use crate::files::Packed;
-use crate::host::{Host, Hosts};
-use crate::links::{self, Link};
-use crate::load::{Loader, Wanted, blocking};
-use crate::log::LogSink;
-use crate::messaging::Messaging;
-use crate::outline::Outline;
-use crate::providers::Providers;
+use crate::host::bindings::{HostBindings, Surroundings};
+use crate::host::engines::{Host, Hosts};
+use crate::host::{linker, links};
+use crate::instance::shared::RuntimeResources;
+use crate::instance::sockets;
+use crate::limit;
 use crate::service::{Given, Service};
-use crate::ticker::Ticker;
-use crate::{grant, imports, limit, sockets};
+use crate::stdio::log::LogSink;
 use orbweave_model::Hash;
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -38,76 +40,8 @@ const PAGE_BYTES: u64 = 64 * 1024;
 pub struct Runtime {
     hosts: Hosts,
     loader: Loader,
-    pub(crate) instances: Semaphore,
-    pub(crate) sockets: Arc<Semaphore>,
     instances_max: u32,
-    pub(crate) fair: FairPool,
-    pub(crate) ticker: Ticker,
-}
-
-/// What answers imports of a component that the host does not answer itself.
-#[derive(Clone, Default)]
-pub struct Surroundings<'a> {
-    /// Others, by import.
-    pub links: &'a [Link],
-    /// Who keeps its data, where it has any.
-    pub data: Option<Arc<dyn Data>>,
-}
-
-/// All that a host may answer for a component beyond what every one may import. Begin with the
-/// default, which is nothing.
-#[derive(Clone, Default)]
-#[non_exhaustive]
-pub struct HostBindings<'a> {
-    /// Others, by import.
-    pub links: &'a [Link],
-    /// Who keeps its data, where it has any.
-    pub data: Option<Arc<dyn Data>>,
-    /// Who carries its messages, where it has topics.
-    pub messaging: Option<Arc<dyn Messaging>>,
-    /// What it may use of the world outside the mesh.
-    pub providers: Providers,
-}
-
-impl<'a> From<Surroundings<'a>> for HostBindings<'a> {
-    fn from(Surroundings { links, data }: Surroundings<'a>) -> Self {
-        Self { links, data, ..Self::default() }
-    }
-}
-
-/// A component as machine code, ready to be started. Nothing of it has run.
-#[derive(Clone)]
-pub struct Loaded {
-    pub(crate) component: Component,
-    pub(crate) name: String,
-    pub(crate) outline: Arc<Outline>,
-    assets: Option<Packed>,
-    hash: Hash,
-    from_cache: bool,
-    compile: Duration,
-    bytes: u64,
-}
-
-impl Loaded {
-    /// The BLAKE3 hash of the component.
-    pub fn hash(&self) -> Hash {
-        self.hash
-    }
-
-    /// Whether it came from the cache.
-    pub fn from_cache(&self) -> bool {
-        self.from_cache
-    }
-
-    /// How long compiling took, or reading the cache.
-    pub fn compile_time(&self) -> Duration {
-        self.compile
-    }
-
-    /// The size of its machine code.
-    pub fn bytes(&self) -> u64 {
-        self.bytes
-    }
+    resources: Arc<RuntimeResources>,
 }
 
 impl Runtime {
@@ -134,11 +68,13 @@ impl Runtime {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         Ok(Arc::new(Self {
             loader: Loader::new(config, store),
-            instances: Semaphore::new(instances as usize),
-            sockets: sockets::files(),
             instances_max: instances,
-            fair: FairPool::start(cores).map_err(RuntimeError::Thread)?,
-            ticker: Ticker::start(&hosts.plain().engine).map_err(RuntimeError::Thread)?,
+            resources: Arc::new(RuntimeResources {
+                instances: Semaphore::new(instances as usize),
+                sockets: sockets::files(),
+                fair: FairPool::start(cores).map_err(RuntimeError::Thread)?,
+                ticker: Ticker::start(&hosts.plain().engine).map_err(RuntimeError::Thread)?,
+            }),
             hosts,
         }))
     }
@@ -152,7 +88,7 @@ impl Runtime {
             .map_err(|e| LoadError::Invalid { component: hash, why: e.to_string() })?;
         let host = self
             .hosts
-            .of(outline.concurrent, &self.ticker)
+            .of(outline.concurrent, &self.resources.ticker)
             .map_err(|why| LoadError::Compiler { component: hash, why })?;
         let assets = outline.assets.clone().map(|at| Packed::new(component, at));
         // The code compiles without the files behind it, and is known by what compiles.
@@ -172,7 +108,7 @@ impl Runtime {
     /// Waits until no guest runs. Calls that wait for their turn have it first: who takes all
     /// places at once would stand before them.
     pub async fn finish(&self) {
-        while self.instances.available_permits() < self.instances_max as usize {
+        while self.resources.instances.available_permits() < self.instances_max as usize {
             tokio::time::sleep(LOOKS_FOR_THE_LAST).await;
         }
     }
@@ -217,7 +153,7 @@ impl Runtime {
         bindings: HostBindings<'_>,
     ) -> Result<Service, StartError> {
         let component = loaded.name.clone();
-        let missing = grant::missing(&loaded.outline.imports, &bindings);
+        let missing = linker::missing(&loaded.outline.imports, &bindings);
         let HostBindings { links, data, messaging, providers } = bindings;
         if !missing.is_empty() {
             return Err(StartError::MissingImports {
@@ -232,11 +168,11 @@ impl Runtime {
             |e: wasmtime::Error| StartError::Link { component: component.clone(), why: format!("{e:#}") };
         let host = self
             .hosts
-            .of(loaded.outline.concurrent, &self.ticker)
+            .of(loaded.outline.concurrent, &self.resources.ticker)
             .map_err(|e| link(wasmtime::Error::msg(e)))?;
         let mut linker = Cow::Borrowed(&host.linker);
-        if crate::stores::imports_spin_get_many(&loaded.component, &host.engine) {
-            crate::stores::link_spin_get_many(linker.to_mut()).map_err(link)?;
+        if crate::host::keyvalue::imports_spin_get_many(&loaded.component, &host.engine) {
+            crate::host::keyvalue::link_spin_get_many(linker.to_mut()).map_err(link)?;
         }
         if !links.is_empty() {
             linker =
@@ -246,7 +182,7 @@ impl Runtime {
         let table = Table::of(&loaded.component, &host.engine);
         let assets = loaded.assets.clone();
         let given = Given { env, logs, data, messaging, providers, assets };
-        Service::new(Arc::clone(self), loaded, pre, table, limits, given).map_err(link)
+        Service::new(Arc::clone(&self.resources), loaded, pre, table, limits, given).map_err(link)
     }
 }
 

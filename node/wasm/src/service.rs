@@ -1,89 +1,46 @@
 //! One component, linked and ready: what the node hands its calls to.
 
+mod call;
+mod completion;
+mod direct_call;
+mod entry;
+pub(crate) mod http;
+mod message;
+pub(crate) mod program;
+
+use crate::compile::loaded::Loaded;
+use crate::component::exports::{Exports, FunctionId, Table};
 use crate::config::InstanceLimits;
-use crate::data::Data;
-use crate::entry::{Command, Handler};
+use crate::cpu::offload::Patience;
 use crate::error::CallError;
-use crate::exports::{Exports, FunctionId, Table};
-use crate::fair::Share;
 use crate::files::{Packed, ReplicaFiles};
-use crate::log::{LogChunkSink, LogSink, Logs};
-use crate::messaging::{MessageHandler, Messaging};
-use crate::patience::Patience;
+use crate::instance::shared::{RuntimeResources, Shared};
+use crate::instance::state::State;
 use crate::providers::Providers;
-use crate::runtime::{Loaded, Runtime};
-use crate::state::State;
+use crate::providers::data::Data;
+use crate::providers::messaging::Messaging;
+use crate::stdio::log::{LogChunkSink, LogSink, Logs};
+use entry::{Command, Handler};
+use message::MessageHandler;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
-use std::time::{Duration, Instant};
-use tokio::sync::{Notify, RwLock, Semaphore};
-use wasmtime::Engine;
+use std::sync::atomic::AtomicU32;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+use tokio::sync::{Notify, Semaphore};
 use wasmtime::component::InstancePre;
 
 /// A started component. Clones are handles of the same service.
 #[derive(Clone)]
 pub struct Service {
     pub(crate) shared: Arc<Shared>,
+    entry_points: Arc<EntryPoints>,
 }
 
-/// What all calls of one service share.
-pub(crate) struct Shared {
-    pub(crate) runtime: Arc<Runtime>,
-    pub(crate) name: String,
-    pub(crate) pre: InstancePre<State>,
-    pub(crate) proxy: Option<Handler>,
-    pub(crate) command: Option<Command>,
-    pub(crate) message_handler: Option<MessageHandler>,
-    pub(crate) table: Table,
-    pub(crate) limits: InstanceLimits,
-    pub(crate) env: Vec<(String, String)>,
-    pub(crate) logs: Arc<Logs>,
-    pub(crate) data: Option<Arc<dyn Data>>,
-    /// Held alone while a value of `data` is compared and swapped.
-    pub(crate) swaps: Arc<RwLock<()>>,
-    pub(crate) messaging: Option<Arc<dyn Messaging>>,
-    pub(crate) providers: Providers,
-    pub(crate) files: ReplicaFiles,
-    pub(crate) turns: Semaphore,
-    pub(crate) outstanding: AtomicU32,
-    pub(crate) share: Arc<Share>,
-    pub(crate) patience: Patience,
-    /// Then a call has no effect, and may be thrown away and made again.
-    pub(crate) imports_nothing: bool,
-    /// Told when calls under way shall end, after `turns` was closed.
-    pub(crate) ended: Notify,
-}
-
-impl Shared {
-    /// Waits until the service is [ended](Service::end).
-    pub(crate) async fn end(&self) {
-        let told = self.ended.notified();
-        if !self.turns.is_closed() {
-            told.await;
-        }
-    }
-
-    /// Why a guest was dropped before its answer.
-    pub(crate) fn why_dropped(&self) -> CallError {
-        if self.turns.is_closed() { CallError::replica_ended() } else { CallError::DeadlineExceeded }
-    }
-
-    pub(crate) fn engine(&self) -> &Engine {
-        self.pre.engine()
-    }
-
-    /// When a call that may take `within` must be over.
-    pub(crate) fn deadline(&self, within: Duration) -> Instant {
-        let now = Instant::now();
-        now.checked_add(within.min(self.limits.call_time)).unwrap_or(now)
-    }
-
-    /// Tells the service's log why a guest ended badly: its caller may be far away.
-    pub(crate) fn note(&self, error: &CallError) {
-        if !error.nothing_ran() {
-            self.logs.host(format!("a call ended: {error}"));
-        }
-    }
+/// The standard interfaces that the component exports.
+struct EntryPoints {
+    proxy: Option<Handler>,
+    command: Option<Command>,
+    message_handler: Option<MessageHandler>,
 }
 
 /// What its host gives a service's guests.
@@ -103,7 +60,7 @@ impl Service {
     }
 
     pub(crate) fn new(
-        runtime: Arc<Runtime>,
+        runtime: Arc<RuntimeResources>,
         loaded: &Loaded,
         pre: InstancePre<State>,
         table: Table,
@@ -122,9 +79,6 @@ impl Service {
             runtime,
             name: loaded.name.clone(),
             pre,
-            proxy,
-            command,
-            message_handler,
             table,
             limits,
             env,
@@ -141,7 +95,8 @@ impl Service {
             imports_nothing,
             ended: Notify::new(),
         };
-        Ok(Self { shared: Arc::new(shared) })
+        let entry_points = Arc::new(EntryPoints { proxy, command, message_handler });
+        Ok(Self { shared: Arc::new(shared), entry_points })
     }
 
     /// Unpacks the files that came with it, if its guests may read them. Otherwise the first guest waits that looks for

@@ -1,8 +1,6 @@
 //! Flags for compilation limits and the cache of compiled components.
 
-use super::super::settings::Settings;
 use clap::Args;
-use orbweave_host::driver::CompileOptions;
 use orbweave_input::manifest::quantity::{Memory, QuantityError, Span};
 use std::ffi::OsString;
 use std::fmt;
@@ -44,17 +42,6 @@ impl CompileArgs {
             arg
         });
         [time, memory, cache].into_iter().flatten()
-    }
-}
-
-impl Settings {
-    /// Returns the configured compilation options, with defaults for those that are not set.
-    pub fn compile_options(&self) -> CompileOptions {
-        let mut options = CompileOptions::default();
-        options.time = self.compile_time.map_or(options.time, |time| time.0.0);
-        options.memory_bytes = self.compile_memory.map_or(options.memory_bytes, |memory| memory.0.0);
-        options.cache = self.cache.clone().or(options.cache);
-        options
     }
 }
 

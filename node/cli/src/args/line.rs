@@ -4,8 +4,8 @@
 //! [`AddedCommand`]. For flags of a released subcommand, add a struct in [`command`] and read it with [`Flags::read`].
 
 use super::node_flags::{self, NodeFlags};
+use super::store::StoreCommand;
 use super::{Cli, Command, GlobalArgs, JoinArgs, UpArgs};
-use crate::store::StoreCommand;
 use clap::error::ErrorKind;
 use clap::{ArgMatches, Args, CommandFactory, FromArgMatches, Subcommand};
 
@@ -23,7 +23,7 @@ pub(crate) fn command() -> clap::Command {
         .mut_subcommand("up", node_flags::add_to)
         .mut_subcommand("join", node_flags::add_to)
         .mut_subcommand("drain", with::<super::DrainFlags>)
-        .mut_subcommand("revoke", with::<crate::trust::RevokeFlags>)
+        .mut_subcommand("revoke", with::<crate::args::trust::RevokeFlags>)
         .mut_subcommand("voters", with::<super::VotersFlags>);
     super::help::with_groups(keeping_about(released, AddedCommand::augment_subcommands))
 }
@@ -63,8 +63,8 @@ pub(crate) struct Flags {
 
 impl Flags {
     /// Parses the added flags. `F` must be the struct that [`command`] adds to this subcommand.
-    pub fn read<F: FromArgMatches>(&self) -> Result<F, crate::Failure> {
-        F::from_arg_matches(&self.matches).map_err(crate::Failure::new)
+    pub fn read<F: FromArgMatches>(&self) -> Result<F, orbweave_failure::Failure> {
+        F::from_arg_matches(&self.matches).map_err(orbweave_failure::Failure::new)
     }
 }
 

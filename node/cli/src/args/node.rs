@@ -1,6 +1,5 @@
 //! Node configuration flags, which are saved between starts.
 
-use super::super::settings::{INSTANCES_MAX, PORT_MAX, absolute};
 use super::compile::CompileArgs;
 use super::folder::FolderArg;
 use clap::{Args, ValueEnum};
@@ -11,7 +10,7 @@ use orbweave_model::{Label, NodeId, limit};
 use std::ffi::OsString;
 use std::fmt;
 use std::net::IpAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
 /// The node configuration flags of `up` and `join`. They are saved in node.yaml in the state directory and apply to
@@ -266,4 +265,15 @@ impl FromStr for PeerArg {
         let address = address.parse().map_err(|e| format!("{e}"))?;
         Ok(Self { node, address })
     }
+}
+
+/// The highest first port: four are used.
+pub const PORT_MAX: u32 = 65_532;
+
+/// Replicas that one node may offer to hold.
+pub const INSTANCES_MAX: u32 = 65_536;
+
+/// A path that names the same file from any folder.
+pub fn absolute(path: &Path) -> PathBuf {
+    std::path::absolute(path).unwrap_or_else(|_| path.to_owned())
 }

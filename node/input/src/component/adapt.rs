@@ -6,7 +6,7 @@ use super::module::{Kind, Module, PREVIEW_0, PREVIEW_1};
 use super::wrap::Adapter;
 use super::{empty_io, preview0, relocate};
 use crate::exit_status;
-use crate::failure::Failure;
+use orbweave_failure::Failure;
 use wasi_preview1_component_adapter_provider::{
     WASI_SNAPSHOT_PREVIEW1_COMMAND_ADAPTER as COMMAND, WASI_SNAPSHOT_PREVIEW1_REACTOR_ADAPTER as REACTOR,
 };

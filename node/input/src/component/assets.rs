@@ -1,9 +1,9 @@
 //! Files that travel with a component, as `uses.files` of its manifest names them.
 
 use super::Component;
-use crate::failure::Failure;
 use crate::manifest::FileSource;
 use crate::words;
+use orbweave_failure::Failure;
 use orbweave_model::limit::COMPONENT_BYTES_MAX;
 use orbweave_model::uses::{is_guest_path, lies_in};
 use orbweave_wasm::{limit, pack_files};

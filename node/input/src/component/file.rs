@@ -1,8 +1,8 @@
 //! Files that components are read from, and what people name instead of one.
 
-use crate::failure::Failure;
 use crate::words;
 use bytes::Bytes;
+use orbweave_failure::Failure;
 use orbweave_model::limit;
 use std::io::Read;
 use std::path::Path;

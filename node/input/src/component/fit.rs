@@ -3,8 +3,8 @@
 use super::Component;
 use super::interfaces::Interfaces;
 use super::unmet::{self, Role};
-use crate::failure::Failure;
 use crate::manifest::{ManifestFile, Messages, Uses};
+use orbweave_failure::Failure;
 use orbweave_model::Selector;
 use orbweave_wasm::Lacking;
 use std::path::Path;

@@ -15,19 +15,19 @@ pub mod fit;
 pub mod interfaces;
 mod module;
 mod preview0;
-pub mod reference;
 pub mod registry;
 mod relocate;
-pub mod source;
 #[cfg(test)]
 mod tests;
 pub mod unmet;
 mod wrap;
 
-use crate::failure::Failure;
+pub use crate::location::{reference, source};
+
 use crate::words;
 use bytes::Bytes;
 use interfaces::{Interfaces, InterfacesError};
+use orbweave_failure::Failure;
 use registry::PlainHttp;
 use source::Source;
 use std::path::Path;

@@ -1,7 +1,7 @@
 //! What a core module was made for, told by its imports and exports: not every one can become a
 //! component.
 
-use crate::failure::Failure;
+use orbweave_failure::Failure;
 use std::collections::BTreeSet;
 use wasmparser::{Parser, Payload};
 

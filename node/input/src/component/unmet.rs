@@ -1,7 +1,7 @@
 //! What a component imports and nobody would answer: told before anything is signed, sent or compiled.
 
 use super::Component;
-use crate::failure::Failure;
+use orbweave_failure::Failure;
 use orbweave_wasm::{Lacking, UnmetImport, unmet_imports};
 use std::collections::BTreeMap;
 

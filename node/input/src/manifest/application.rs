@@ -36,7 +36,7 @@ pub enum ApplicationKind {
 pub struct ApplicationSpec {
     /// Its services by name. Each is a workload called `APPLICATION-NAME`; within the
     /// application the name alone is enough.
-    #[serde(deserialize_with = "field::components")]
+    #[serde(deserialize_with = "super::types::components")]
     #[schemars(with = "BTreeMap<String, ServiceSpec>", extend("minProperties" = 1, "maxProperties" = field::COMPONENTS_MAX))]
     pub components: BTreeMap<WorkloadName, ServiceSpec>,
 }

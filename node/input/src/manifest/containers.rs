@@ -1,7 +1,7 @@
 //! Containers of objects: `uses.blobstore` of a manifest.
 
+use super::field;
 use super::quantity::Memory;
-use super::sharing;
 use super::uses::{NAME_PATTERN, address, no_name, secret};
 use orbweave_core::object::{CONTAINER_BYTES, CONTAINER_BYTES_MAX};
 use orbweave_model::provider_url::S3Address;
@@ -61,7 +61,7 @@ pub struct Bucket {
 }
 
 fn mesh_schema(_: &mut SchemaGenerator) -> Schema {
-    sharing::mesh_schema(false)
+    field::mesh_schema(false)
 }
 
 impl ContainerSource {
@@ -128,7 +128,7 @@ impl<'de> Deserialize<'de> for ContainerSource {
             fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<ContainerSource, A::Error> {
                 let fields = Fields::deserialize(serde::de::value::MapAccessDeserializer::new(map))?;
                 if fields.shared.is_some() || fields.across_zones.is_some() {
-                    return Err(A::Error::custom(sharing::ONLY_FOR_SERVICES));
+                    return Err(A::Error::custom(field::ONLY_FOR_SERVICES));
                 }
                 match fields {
                     Fields {

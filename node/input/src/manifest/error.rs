@@ -3,6 +3,7 @@
 use super::characters::Stray;
 use super::tree::{Node, Place};
 use crate::nearest;
+use orbweave_failure::Failure;
 use std::fmt;
 use std::path::PathBuf;
 
@@ -121,5 +122,11 @@ fn suggestion(given: &str, known: &[&str], otherwise: &str) -> String {
     match nearest(given, known.iter().copied()) {
         Some(name) => format!("did you mean `{name}`?"),
         None => format!("{otherwise}: {}", known.join(", ")),
+    }
+}
+
+impl From<ManifestError> for Failure {
+    fn from(error: ManifestError) -> Self {
+        Self::new(error)
     }
 }

@@ -1,14 +1,13 @@
 //! Fields that take more than their type says: bounds, patterns, and their words when broken.
 
 use super::quantity::Span;
-use super::types::{ComponentSource, Link, Near, Preference, ReleasedComponent, Route, ServiceSpec, Spread};
 use orbweave_core::messages::{FILTERS_MAX, TopicFilter};
 use orbweave_core::workload;
 use orbweave_model::{Label, Selector, WorkloadName, limit};
 use orbweave_scheduler::policy;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::Deserialize;
-use serde::de::{Deserializer, Error, MapAccess, Visitor};
+use serde::de::{Deserializer, Error, Visitor};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
@@ -104,7 +103,7 @@ impl<'de, T: FromStr<Err: fmt::Display>> Deserialize<'de> for Parsed<T> {
 }
 
 /// A list of no more than `max` entries.
-fn bounded_list<'de, T, D>(d: D, max: usize, what: &str) -> Result<Vec<T>, D::Error>
+pub(super) fn bounded_list<'de, T, D>(d: D, max: usize, what: &str) -> Result<Vec<T>, D::Error>
 where
     T: Deserialize<'de>,
     D: Deserializer<'de>,
@@ -191,75 +190,13 @@ pub(super) fn conditions_option<'de, D: Deserializer<'de>>(d: D) -> Result<Optio
     Ok(Option::<Conditions>::deserialize(d)?.map(|conditions| conditions.0))
 }
 
-pub(super) fn prefers<'de, D: Deserializer<'de>>(d: D) -> Result<Vec<Preference>, D::Error> {
-    bounded_list(d, policy::PREFERENCES_MAX, "preferences")
-}
-
-pub(super) fn spread<'de, D: Deserializer<'de>>(d: D) -> Result<Vec<Spread>, D::Error> {
-    bounded_list(d, policy::SPREADS_MAX, "labels to spread over")
-}
-
 pub(super) fn apart_from<'de, D: Deserializer<'de>>(d: D) -> Result<Vec<WorkloadName>, D::Error> {
     let names: Vec<Parsed<WorkloadName>> = bounded_list(d, policy::APART_MAX, "workloads")?;
     Ok(names.into_iter().map(|name| name.0).collect())
 }
 
-/// One entry of `near`, of which it is known that it names one target.
-struct OneTarget(Near);
-
-impl<'de> Deserialize<'de> for OneTarget {
-    fn deserialize<D: Deserializer<'de>>(d: D) -> Result<Self, D::Error> {
-        let near = Near::deserialize(d)?;
-        let given = [near.workload.is_some(), near.labels.is_some(), near.node.is_some()];
-        match given.into_iter().filter(|is_given| *is_given).count() {
-            1 => Ok(Self(near)),
-            n => Err(D::Error::custom(format!(
-                "one of `workload`, `labels` and `node` is needed, but {n} were given"
-            ))),
-        }
-    }
-}
-
-pub(super) fn near<'de, D: Deserializer<'de>>(d: D) -> Result<Vec<Near>, D::Error> {
-    let places: Vec<OneTarget> = bounded_list(d, policy::NEAR_MAX, "places")?;
-    Ok(places.into_iter().map(|place| place.0).collect())
-}
-
-/// The components of an application, of which there is at least one.
-pub(super) fn components<'de, D>(d: D) -> Result<BTreeMap<WorkloadName, ServiceSpec>, D::Error>
-where
-    D: Deserializer<'de>,
-{
-    let components = BTreeMap::<WorkloadName, ServiceSpec>::deserialize(d)?;
-    match components.len() {
-        1..=COMPONENTS_MAX => Ok(components),
-        n => Err(D::Error::custom(format!("{n} components; 1 to {COMPONENTS_MAX} may be"))),
-    }
-}
-
-pub(super) fn links<'de, D: Deserializer<'de>>(d: D) -> Result<Vec<Link>, D::Error> {
-    bounded_list(d, workload::LINKS_MAX, "links")
-}
-
 pub(super) fn topics<'de, D: Deserializer<'de>>(d: D) -> Result<Vec<TopicFilter>, D::Error> {
     bounded_list(d, FILTERS_MAX, "topics")
-}
-
-pub(super) fn route<'de, D: Deserializer<'de>>(d: D) -> Result<Option<Route>, D::Error> {
-    let route = Option::<Route>::deserialize(d)?;
-    match &route {
-        Some(Route { host: None, path: None, .. }) => {
-            Err(D::Error::custom("a route needs a `host`, a `path` or both"))
-        }
-        Some(Route { path: Some(path), .. }) => match path.variable() {
-            None => Ok(route),
-            Some((before, segment)) => Err(D::Error::custom(format!(
-                "the path of a route is plain, and {segment:?} in it would stand for itself alone; \
-                 write {before:?}, which holds all that is below it"
-            ))),
-        },
-        _ => Ok(route),
-    }
 }
 
 impl PathPrefix {
@@ -270,7 +207,7 @@ impl PathPrefix {
     }
 
     /// The first segment that other routers fill in, and what is before it.
-    fn variable(&self) -> Option<(&str, &str)> {
+    pub(super) fn variable(&self) -> Option<(&str, &str)> {
         let path = self.without_wildcard();
         let is_variable = |segment: &str| {
             let named = segment.len() > 1 && segment.starts_with(':');
@@ -420,34 +357,6 @@ checked_text!(
     "path: it begins with '/' and has no space, '?' or '#', at most 1024 bytes"
 );
 
-impl<'de> Deserialize<'de> for ComponentSource {
-    fn deserialize<D: Deserializer<'de>>(d: D) -> Result<Self, D::Error> {
-        struct Either;
-
-        impl<'de> Visitor<'de> for Either {
-            type Value = ComponentSource;
-
-            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("a path, or a map with `file` and `release`")
-            }
-
-            fn visit_str<E: Error>(self, text: &str) -> Result<ComponentSource, E> {
-                if text.is_empty() {
-                    return Err(E::custom("an empty path"));
-                }
-                Ok(ComponentSource::File(text.into()))
-            }
-
-            fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<ComponentSource, A::Error> {
-                let released = serde::de::value::MapAccessDeserializer::new(map);
-                ReleasedComponent::deserialize(released).map(ComponentSource::Released)
-            }
-        }
-
-        d.deserialize_any(Either)
-    }
-}
-
 /// Of what is counted in thousandths.
 pub(super) fn thousandths_schema(_: &mut SchemaGenerator) -> Schema {
     json_schema!({ "type": ["string", "number"], "pattern": r"^[0-9]+(\.[0-9]+)?m?$" })
@@ -459,4 +368,30 @@ pub(super) fn memory_schema(_: &mut SchemaGenerator) -> Schema {
 
 pub(super) fn span_schema(_: &mut SchemaGenerator) -> Schema {
     json_schema!({ "type": "string", "pattern": SPAN_PATTERN })
+}
+
+/// The error for these fields anywhere else.
+pub(super) const ONLY_FOR_SERVICES: &str =
+    "`shared` and `acrossZones` are only allowed in the manifest file of a service or an application";
+
+/// The schema of a store or container in the mesh.
+pub(super) fn mesh_schema(has_ttl: bool) -> Schema {
+    let mut properties = serde_json::json!({
+        "mesh": { "type": "string", "description": "The size limit, such as `256Mi`." },
+        "shared": {
+            "description": "The name under which workloads of the namespace share it; in an application, `true` \
+                            shares it among the components.",
+            "anyOf": [{ "const": true }, { "type": "string", "pattern": "^[a-z0-9]+(-[a-z0-9]+)*$" }]
+        },
+        "acrossZones": { "type": "boolean", "description": "Keeps the copies in different zones." }
+    });
+    if has_ttl {
+        properties["ttl"] = serde_json::json!({ "type": "string" });
+    }
+    json_schema!({ "anyOf": [{ "const": "mesh" }, {
+        "type": "object",
+        "properties": properties,
+        "anyOf": [{ "required": ["mesh"] }, { "required": ["shared"] }, { "required": ["acrossZones"] }],
+        "additionalProperties": false
+    }] })
 }

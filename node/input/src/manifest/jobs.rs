@@ -5,7 +5,7 @@ use super::field::{self, EnvValue};
 use super::quantity::{Cpu, Memory, Span};
 use super::types::ApiVersion;
 use super::uses::Uses;
-use crate::component::source;
+use crate::location::source;
 use orbweave_core::job::ticket::{LOT_MAX, LOTS_MAX, OUTPUTS_BYTES_MAX};
 use orbweave_model::{Selector, WorkloadName, limit};
 use schemars::JsonSchema;

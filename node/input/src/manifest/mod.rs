@@ -50,7 +50,7 @@ pub use text::decode;
 pub use types::Manifest;
 pub use uses::{StoreServer, StoreSource, Uses};
 
-use crate::component::source;
+use crate::location::source;
 use orbweave_core::workload::WorkloadOptions;
 use orbweave_model::WorkloadName;
 use serde::Deserialize;

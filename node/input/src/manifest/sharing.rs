@@ -14,11 +14,6 @@ use orbweave_core::object::CONTAINER_BYTES;
 use orbweave_core::register::STORE_BYTES;
 use orbweave_model::WorkloadName;
 use orbweave_model::uses::SharedName;
-use schemars::{Schema, json_schema};
-
-/// The error for these fields anywhere else.
-pub(super) const ONLY_FOR_SERVICES: &str =
-    "`shared` and `acrossZones` are only allowed in the manifest file of a service or an application";
 
 /// A service's use of a shared store, with the settings that the manifest specifies.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -170,28 +165,6 @@ impl Taken {
         let kind = if self.is_container { "blobstore" } else { "keyvalue" };
         error.within(&format!("spec.{part}uses.{kind}.{}.{field}", self.key), place)
     }
-}
-
-/// The schema of a store or container in the mesh.
-pub(super) fn mesh_schema(has_ttl: bool) -> Schema {
-    let mut properties = serde_json::json!({
-        "mesh": { "type": "string", "description": "The size limit, such as `256Mi`." },
-        "shared": {
-            "description": "The name under which workloads of the namespace share it; in an application, `true` \
-                            shares it among the components.",
-            "anyOf": [{ "const": true }, { "type": "string", "pattern": "^[a-z0-9]+(-[a-z0-9]+)*$" }]
-        },
-        "acrossZones": { "type": "boolean", "description": "Keeps the copies in different zones." }
-    });
-    if has_ttl {
-        properties["ttl"] = serde_json::json!({ "type": "string" });
-    }
-    json_schema!({ "anyOf": [{ "const": "mesh" }, {
-        "type": "object",
-        "properties": properties,
-        "anyOf": [{ "required": ["mesh"] }, { "required": ["shared"] }, { "required": ["acrossZones"] }],
-        "additionalProperties": false
-    }] })
 }
 
 #[cfg(test)]

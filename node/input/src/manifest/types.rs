@@ -1,6 +1,8 @@
 //! What a manifest says. The JSON Schema is drawn from these types and their comments.
 
-use super::field::{self, EnvValue, InterfaceName, LabelKey, PathPrefix, Version};
+use super::field::{
+    self, COMPONENTS_MAX, EnvValue, InterfaceName, LabelKey, PathPrefix, Version, bounded_list,
+};
 use super::host::HostName;
 use super::messages::Messages;
 use super::partition::{self, Partition};
@@ -12,7 +14,9 @@ use orbweave_model::{Namespace, NodeId, Resources, Selector, WorkloadName, limit
 use orbweave_scheduler::policy;
 use schemars::JsonSchema;
 use serde::Deserialize;
+use serde::de::{Deserializer, Error, MapAccess, Visitor};
 use std::collections::BTreeMap;
+use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -89,10 +93,10 @@ pub struct ServiceSpec {
     #[schemars(extend("maxProperties" = field::ENV_MAX))]
     pub env: BTreeMap<String, EnvValue>,
     /// Where HTTP requests for it come in; without one it only answers calls.
-    #[serde(default, deserialize_with = "field::route")]
+    #[serde(default, deserialize_with = "route")]
     pub route: Option<Route>,
     /// Interfaces that the component imports and another workload answers.
-    #[serde(default, deserialize_with = "field::links")]
+    #[serde(default, deserialize_with = "links")]
     #[schemars(length(max = workload::LINKS_MAX))]
     pub links: Vec<Link>,
     /// Topics of the messages that it publishes and gets.
@@ -159,11 +163,11 @@ pub struct Placement {
     #[schemars(with = "Vec<String>", length(max = limit::SELECTOR_TERMS_MAX))]
     pub requires: Selector,
     /// Conditions that a place should meet: they rank places and refuse none.
-    #[serde(default, deserialize_with = "field::prefers")]
+    #[serde(default, deserialize_with = "prefers")]
     #[schemars(length(max = policy::PREFERENCES_MAX))]
     pub prefers: Vec<Preference>,
     /// Over what the replicas are spread, the most important first.
-    #[serde(default, deserialize_with = "field::spread")]
+    #[serde(default, deserialize_with = "spread")]
     #[schemars(length(max = policy::SPREADS_MAX))]
     pub spread: Vec<Spread>,
     /// Workloads that no node may hold that holds this one.
@@ -175,7 +179,7 @@ pub struct Placement {
     )]
     pub apart_from: Vec<WorkloadName>,
     /// What the replicas shall be near, by round trip.
-    #[serde(default, deserialize_with = "field::near")]
+    #[serde(default, deserialize_with = "near")]
     #[schemars(length(max = policy::NEAR_MAX))]
     pub near: Vec<Near>,
 }
@@ -360,6 +364,96 @@ impl ComponentSource {
             Self::File(_) => None,
             Self::Released(released) => released.release.as_ref(),
         }
+    }
+}
+
+fn prefers<'de, D: Deserializer<'de>>(d: D) -> Result<Vec<Preference>, D::Error> {
+    bounded_list(d, policy::PREFERENCES_MAX, "preferences")
+}
+
+fn spread<'de, D: Deserializer<'de>>(d: D) -> Result<Vec<Spread>, D::Error> {
+    bounded_list(d, policy::SPREADS_MAX, "labels to spread over")
+}
+
+/// One entry of `near`, of which it is known that it names one target.
+struct OneTarget(Near);
+
+impl<'de> Deserialize<'de> for OneTarget {
+    fn deserialize<D: Deserializer<'de>>(d: D) -> Result<Self, D::Error> {
+        let near = Near::deserialize(d)?;
+        let given = [near.workload.is_some(), near.labels.is_some(), near.node.is_some()];
+        match given.into_iter().filter(|is_given| *is_given).count() {
+            1 => Ok(Self(near)),
+            n => Err(D::Error::custom(format!(
+                "one of `workload`, `labels` and `node` is needed, but {n} were given"
+            ))),
+        }
+    }
+}
+
+fn near<'de, D: Deserializer<'de>>(d: D) -> Result<Vec<Near>, D::Error> {
+    let places: Vec<OneTarget> = bounded_list(d, policy::NEAR_MAX, "places")?;
+    Ok(places.into_iter().map(|place| place.0).collect())
+}
+
+/// The components of an application, of which there is at least one.
+pub(super) fn components<'de, D>(d: D) -> Result<BTreeMap<WorkloadName, ServiceSpec>, D::Error>
+where
+    D: Deserializer<'de>,
+{
+    let components = BTreeMap::<WorkloadName, ServiceSpec>::deserialize(d)?;
+    match components.len() {
+        1..=COMPONENTS_MAX => Ok(components),
+        n => Err(D::Error::custom(format!("{n} components; 1 to {COMPONENTS_MAX} may be"))),
+    }
+}
+
+fn links<'de, D: Deserializer<'de>>(d: D) -> Result<Vec<Link>, D::Error> {
+    bounded_list(d, workload::LINKS_MAX, "links")
+}
+
+fn route<'de, D: Deserializer<'de>>(d: D) -> Result<Option<Route>, D::Error> {
+    let route = Option::<Route>::deserialize(d)?;
+    match &route {
+        Some(Route { host: None, path: None, .. }) => {
+            Err(D::Error::custom("a route needs a `host`, a `path` or both"))
+        }
+        Some(Route { path: Some(path), .. }) => match path.variable() {
+            None => Ok(route),
+            Some((before, segment)) => Err(D::Error::custom(format!(
+                "the path of a route is plain, and {segment:?} in it would stand for itself alone; \
+                 write {before:?}, which holds all that is below it"
+            ))),
+        },
+        _ => Ok(route),
+    }
+}
+
+impl<'de> Deserialize<'de> for ComponentSource {
+    fn deserialize<D: Deserializer<'de>>(d: D) -> Result<Self, D::Error> {
+        struct Either;
+
+        impl<'de> Visitor<'de> for Either {
+            type Value = ComponentSource;
+
+            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str("a path, or a map with `file` and `release`")
+            }
+
+            fn visit_str<E: Error>(self, text: &str) -> Result<ComponentSource, E> {
+                if text.is_empty() {
+                    return Err(E::custom("an empty path"));
+                }
+                Ok(ComponentSource::File(text.into()))
+            }
+
+            fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<ComponentSource, A::Error> {
+                let released = serde::de::value::MapAccessDeserializer::new(map);
+                ReleasedComponent::deserialize(released).map(ComponentSource::Released)
+            }
+        }
+
+        d.deserialize_any(Either)
     }
 }
 

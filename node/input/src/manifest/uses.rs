@@ -1,11 +1,10 @@
 //! What a component may use of the world outside the mesh: the `uses` of a manifest.
 
 use super::containers::{ContainerSource, blobstore};
-use super::field::{EnvValue, parsed_list, parsed_option};
+use super::field::{self, EnvValue, parsed_list, parsed_option};
 use super::files::{FileSource, files};
 use super::quantity::{Memory, Span};
 use super::secrets::{NO_SECRET_NAME, SecretSource, secrets};
-use super::sharing;
 use orbweave_core::register::STORE_BYTES_MAX;
 use orbweave_model::provider_url::{NatsAddress, RedisAddress};
 use orbweave_model::uses::{
@@ -114,7 +113,7 @@ struct StoreMap {
 impl StoreMap {
     fn source(self) -> Result<StoreSource, String> {
         let Self { mesh, ttl, redis, nats, secret, shared: None, across_zones: None } = self else {
-            return Err(sharing::ONLY_FOR_SERVICES.to_owned());
+            return Err(field::ONLY_FOR_SERVICES.to_owned());
         };
         match (mesh, &redis, &nats) {
             (Some(size), None, None) if size.0 > STORE_BYTES_MAX => {
@@ -159,7 +158,7 @@ fn memory_schema(_: &mut SchemaGenerator) -> Schema {
 }
 
 fn mesh_schema(_: &mut SchemaGenerator) -> Schema {
-    sharing::mesh_schema(true)
+    field::mesh_schema(true)
 }
 
 impl Uses {

@@ -1,10 +1,9 @@
 //! Assets: files that travel with a component, in a section behind its code. So they are hashed, signed and carried as
 //! the component is, and the code compiles without them.
 
-use super::scratch::copy_folder;
-use super::space::{FileSpace, Folder, has_room};
+use super::space::{FileSpace, Folder, copy_folder, has_room};
+use crate::component::outline::{AssetsAt, Outline, SECTION};
 use crate::limit;
-use crate::outline::{AssetsAt, Outline};
 use minicbor::Decoder;
 use minicbor::bytes::{ByteSlice, ByteVec};
 use orbweave_model::limit::COMPONENT_BYTES_MAX;
@@ -12,13 +11,10 @@ use orbweave_model::uses::is_guest_path;
 use orbweave_model::{Hash, wire};
 use rustix::fs::statvfs;
 use std::collections::BTreeMap;
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 use tokio::sync::OnceCell;
 
-/// The custom section that holds them: the last one of a component.
-pub(crate) const SECTION: &str = "orbweave:files";
 const CUSTOM_SECTION: u8 = 0;
 /// The number of a section, and its length.
 const HEAD_BYTES_MAX: usize = 6;

@@ -1,7 +1,11 @@
 //! Files that guests have open: each takes one of the process's.
 
 use std::fs::File;
+use std::io;
+use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
+use wasmtime_wasi::filesystem::Dir;
+use wasmtime_wasi::{FsPerms, OpenMode};
 
 /// Open files of all guests, or of some. One is gone once nobody has it.
 pub(crate) struct OpenFiles {
@@ -22,7 +26,7 @@ impl OpenFiles {
     }
 
     /// Takes note of one more, unless there are enough.
-    pub(super) fn admit(&self, file: &Arc<File>) -> bool {
+    pub(crate) fn admit(&self, file: &Arc<File>) -> bool {
         let mut files = self.files.lock().unwrap_or_else(PoisonError::into_inner);
         if files.len() >= self.max {
             files.retain(|file| file.strong_count() > 0);
@@ -39,6 +43,13 @@ impl OpenFiles {
         let files = self.files.lock().unwrap_or_else(PoisonError::into_inner);
         files.iter().filter_map(Weak::upgrade).collect()
     }
+}
+
+/// A folder of the host as a guest gets it.
+pub(super) fn opened(at: &Path, perms: FsPerms) -> io::Result<Dir> {
+    let mode = if perms == FsPerms::ReadWrite { OpenMode::READ | OpenMode::WRITE } else { OpenMode::READ };
+    // Its own threads wait for the disk.
+    Ok(Dir::new(File::open(at)?, perms, mode, false))
 }
 
 #[cfg(test)]

@@ -5,8 +5,7 @@
 //! and a mistake lasts no longer than until the next count.
 
 use super::assets::Assets;
-use super::found::opened;
-use super::open::OpenFiles;
+use super::open::{OpenFiles, opened};
 use super::space::{FileSpace, Folder, has_room};
 use crate::limit;
 use bytes::Bytes;
@@ -16,7 +15,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{self, IoSlice};
 use std::os::unix::fs::{FileExt, MetadataExt};
-use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::{OwnedRwLockReadGuard, RwLock};
@@ -53,7 +51,7 @@ struct Used {
 }
 
 /// Leave for a change, held until it is made.
-pub(super) type Turn = OwnedRwLockReadGuard<()>;
+pub(crate) type Turn = OwnedRwLockReadGuard<()>;
 
 impl Scratch {
     /// An empty one. Its files are among those that are open.
@@ -102,7 +100,7 @@ impl Scratch {
     }
 
     /// Leave to add so much; an error of the system's (`ENOSPC`) where there is no room for it.
-    pub(super) async fn room(self: &Arc<Self>, bytes: u64, names: u64) -> io::Result<Turn> {
+    pub(crate) async fn room(self: &Arc<Self>, bytes: u64, names: u64) -> io::Result<Turn> {
         let turn = Arc::clone(&self.changes).read_owned().await;
         if self.take(bytes, names) {
             return Ok(turn);
@@ -123,7 +121,7 @@ impl Scratch {
     }
 
     /// Writes all of it at a place in a file, or at its end. What was begun is finished, also if nobody waits.
-    pub(super) async fn write(
+    pub(crate) async fn write(
         self: Arc<Self>,
         file: Arc<File>,
         at: Option<u64>,
@@ -214,21 +212,6 @@ fn append(file: &File, mut bytes: &[u8]) -> io::Result<()> {
             written => written?,
         };
         bytes = &bytes[written..];
-    }
-    Ok(())
-}
-
-/// Copies a folder with all that is in it, which are files and folders alone.
-pub(super) fn copy_folder(from: &Path, to: &Path) -> io::Result<()> {
-    for entry in fs::read_dir(from)? {
-        let entry = entry?;
-        let to = to.join(entry.file_name());
-        if entry.file_type()?.is_dir() {
-            fs::create_dir(&to)?;
-            copy_folder(&entry.path(), &to)?;
-        } else {
-            fs::copy(entry.path(), &to)?;
-        }
     }
     Ok(())
 }

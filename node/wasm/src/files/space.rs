@@ -112,3 +112,18 @@ pub(super) fn has_room(disk: rustix::io::Result<StatVfs>, bytes: u64) -> io::Res
     let left = disk.f_bavail.saturating_mul(disk.f_frsize);
     Ok(left >= bytes.saturating_add(limit::DISK_LEFT_BYTES_MIN))
 }
+
+/// Copies a folder with all that is in it, which are files and folders alone.
+pub(super) fn copy_folder(from: &Path, to: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(from)? {
+        let entry = entry?;
+        let to = to.join(entry.file_name());
+        if entry.file_type()?.is_dir() {
+            fs::create_dir(&to)?;
+            copy_folder(&entry.path(), &to)?;
+        } else {
+            fs::copy(entry.path(), &to)?;
+        }
+    }
+    Ok(())
+}

@@ -24,7 +24,29 @@ pub enum ExchangeError {
     Failed(#[from] reqwest::Error),
 }
 
+/// The reason that a TLS handshake failed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum TlsFailure {
+    /// The server uses TLS, but its certificate was rejected.
+    Certificate,
+    /// The server's response is not TLS.
+    NotTls,
+}
+
 impl ExchangeError {
+    /// Classifies a failed TLS handshake. reqwest has no type for these errors, so this inspects rustls's message.
+    pub fn tls_failure(&self) -> Option<TlsFailure> {
+        let Self::Failed(error) = self else { return None };
+        let message = innermost(error);
+        if message.contains("certificate") {
+            Some(TlsFailure::Certificate)
+        } else if message.contains("InvalidContentType") || message.contains("corrupt message") {
+            Some(TlsFailure::NotTls)
+        } else {
+            None
+        }
+    }
+
     pub fn is_timeout(&self) -> bool {
         matches!(self, Self::Silent(_)) || matches!(self, Self::Failed(error) if error.is_timeout())
     }

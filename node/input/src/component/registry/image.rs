@@ -4,8 +4,8 @@
 use super::super::interfaces::{self, Interfaces};
 use super::super::reference::Reference;
 use super::{digest, printable};
-use crate::failure::Failure;
 use crate::words;
+use orbweave_failure::Failure;
 use orbweave_model::limit;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

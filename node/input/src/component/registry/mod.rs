@@ -19,10 +19,10 @@ pub use pull::{Pulled, pull};
 pub use push::{Pushed, push};
 
 use super::reference::Reference;
-use crate::failure::Failure;
 use crate::words;
 use access::Access;
 use exchange::{ExchangeError, read_whole};
+use orbweave_failure::Failure;
 use reqwest::header::{AUTHORIZATION, HeaderValue};
 use reqwest::{Client, RequestBuilder, Response, StatusCode, Url};
 use retry::Retries;
@@ -138,7 +138,11 @@ impl Registry {
             let (base, secure_url) =
                 secure(&self.base).and_then(|base| Ok((base, secure(&url)?))).map_err(|e| self.broken(&e))?;
             let second = self.send_once(request(&self.http, secure_url.clone())).await;
-            if second.as_ref().err().is_none_or(|error| error.to_string().contains("certificate")) {
+            if second
+                .as_ref()
+                .err()
+                .is_none_or(|error| error.tls_failure() == Some(exchange::TlsFailure::Certificate))
+            {
                 (self.base, url, outcome) = (base, secure_url, second);
             }
         }
@@ -183,9 +187,7 @@ impl Registry {
         let why = error.to_string();
         let is_plain = self.base.scheme() == "http";
         let failure = Failure::new(format!("the registry {registry} cannot be asked: {why}"));
-        let is_tls = why.contains("certificate")
-            || why.contains("InvalidContentType")
-            || why.contains("corrupt message");
+        let is_tls = error.tls_failure().is_some();
         match (error.is_timeout(), is_tls && !is_plain) {
             (true, _) => failure.fix("try again, or check the network and the name of the registry"),
             (_, true) => failure.fix(format!(

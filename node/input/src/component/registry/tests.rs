@@ -3,12 +3,12 @@
 use super::super::interfaces::Interfaces;
 use super::image::Described;
 use super::{PlainHttp, digest, pull, push};
-use crate::failure::Failure;
 use axum::body::Body;
 use axum::extract::Request;
 use axum::http::{Response, StatusCode, header};
 use axum::routing::any;
 use bytes::Bytes;
+use orbweave_failure::Failure;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 

@@ -1,0 +1,95 @@
+//! `cordon`, `drain` and `uncordon`: take nodes out of service and back into it.
+
+use super::drain;
+use crate::args::{CordonArgs, DrainArgs, DrainFlags};
+use crate::client::interrupt::unless_interrupted;
+use crate::client::nodes::find_in_any_zone;
+use crate::client::optional;
+use crate::{output, signing};
+use orbweave_core::cordon::{Cordon, Service};
+use orbweave_failure::Failure;
+use orbweave_host::api::Client;
+use orbweave_host::api::drain::CordonView;
+use orbweave_host::api::types::{NodeView, Service as ServiceView, Status};
+use orbweave_host::state_dir::StateDir;
+use orbweave_model::{Hlc, Wall};
+use orbweave_state::record::{Record, RecordKind};
+use std::path::Path;
+
+/// A node takes nothing new.
+pub async fn cordon(client: &Client, dir: &StateDir, args: CordonArgs) -> Result<(), Failure> {
+    let (node, changed) =
+        submit(client, dir, &args.node, args.operator_key.as_deref(), (Service::Cordoned, false)).await?;
+    let name = &node.name;
+    output::say(&match changed {
+        true => format!("Cordoned {name}: it takes nothing new\n"),
+        false => format!("{name} is cordoned already\n"),
+    })
+}
+
+/// A node is a place for work again.
+pub async fn uncordon(client: &Client, dir: &StateDir, args: CordonArgs) -> Result<(), Failure> {
+    let (node, changed) =
+        submit(client, dir, &args.node, args.operator_key.as_deref(), (Service::Open, false)).await?;
+    let name = &node.name;
+    output::say(&match changed {
+        true => format!("{name} is a place for work again\n"),
+        false => format!("{name} is in service already\n"),
+    })
+}
+
+/// A node takes nothing new, and its replicas, messages and copies of data move to other nodes.
+pub async fn drain(
+    client: &Client,
+    dir: &StateDir,
+    args: DrainArgs,
+    flags: DrainFlags,
+) -> Result<(), Failure> {
+    let wanted = (Service::Drained, flags.keep_data);
+    let (node, changed) = submit(client, dir, &args.node, args.operator_key.as_deref(), wanted).await?;
+    let name = &node.name;
+    output::say(&match changed {
+        true if flags.keep_data => format!("Drains {name}: its replicas move, and its copies of data stay\n"),
+        true => format!("Drains {name}: what it holds goes to others\n"),
+        false => format!("{name} is drained already\n"),
+    })?;
+    if !args.wait {
+        return Ok(());
+    }
+    let hint = || format!("the drain of {name} continues; to cancel it: orbweave uncordon {name}");
+    unless_interrupted(drain::until_safe(client, &node, args.timeout.0), hint).await
+}
+
+/// Submits a cordon record unless the current one is equal. Returns whether it did.
+async fn submit(
+    client: &Client,
+    dir: &StateDir,
+    node: &str,
+    key: Option<&Path>,
+    (service, keeps_data): (Service, bool),
+) -> Result<(NodeView, bool), Failure> {
+    let operator = signing::operator_key(dir, key)?;
+    let node = find_in_any_zone(client, node).await?;
+    let current = optional(client, &format!("/v1/nodes/{}/cordon", node.id)).await?.unwrap_or(CordonView {
+        service: node.service,
+        generation: node.service_generation,
+        since_ms: node.service_since_ms,
+        keeps_data: false,
+    });
+    let before = match current.service {
+        ServiceView::Open => Service::Open,
+        ServiceView::Cordoned => Service::Cordoned,
+        ServiceView::Drained => Service::Drained,
+    };
+    if (before, current.keeps_data) == (service, keeps_data) {
+        return Ok((node, false));
+    }
+    let status: Status = client.get("/v1/status").await?;
+    let cordon = Cordon { generation: current.generation + 1, service };
+    let body = if keeps_data { cordon.encode_keeping_data() } else { cordon.encode() };
+    // Later than the record that it replaces, even if this machine's clock is behind.
+    let hlc = Hlc { wall: Wall(output::now_ms().max(current.since_ms + 1)), count: 0 };
+    let record = Record::sign(&operator, status.mesh, RecordKind::CORDON, &node.id.to_string(), hlc, body);
+    client.post_bytes("/v1/records", record.into()).await?;
+    Ok((node, true))
+}

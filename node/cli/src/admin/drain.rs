@@ -1,0 +1,132 @@
+//! `drain --wait`: waits until stopping a node loses neither data nor a quorum.
+
+use crate::client::optional;
+use crate::client::workloads::describe;
+use crate::output;
+use crate::output::progress::Progress;
+use orbweave_failure::Failure;
+use orbweave_host::api::Client;
+use orbweave_host::api::drain::{Blocker, DrainView};
+use orbweave_host::api::message::QueueView;
+use orbweave_host::api::types::{InstanceView, NodeState, NodeView, Why, WorkloadView};
+use orbweave_input::manifest::quantity::Span;
+use std::time::Duration;
+use tokio::time::Instant;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// A blocker that needs the operator fails the command after this time. A node that has just joined may clear it.
+const STUCK_TIMEOUT: Duration = Duration::from_secs(5);
+/// The time for the mesh to use a node that has just joined.
+const SPARE_TIMEOUT: Duration = Duration::from_secs(15);
+/// Replicas, and blockers, that an error lists.
+const LISTED_MAX: usize = 20;
+
+/// Returns once the node can be stopped. Otherwise the error lists what is at risk.
+pub async fn until_safe(client: &Client, node: &NodeView, timeout: Duration) -> Result<(), Failure> {
+    let (name, started) = (&node.name, Instant::now());
+    let (mut progress, mut stuck_since) = (Progress::new(), None);
+    loop {
+        // Replicas first: they can publish messages until they stop.
+        let mut replicas: Vec<InstanceView> = client.get("/v1/instances").await?;
+        replicas.retain(|replica| replica.node == Some(node.id));
+        let mut view = match optional(client, &format!("/v1/nodes/{}/drain", node.id)).await? {
+            Some(view) => view,
+            None => of_older_node(client, node).await?,
+        };
+        if view.blockers.is_empty() && !replicas.is_empty() {
+            view.blockers.push(Blocker::replicas(name, replicas.len()));
+        }
+        if view.may_improve && started.elapsed() < SPARE_TIMEOUT.min(timeout / 2) {
+            view.blockers.push(Blocker::pending(
+                "waiting for other nodes to take over the remaining copies".to_owned(),
+            ));
+        }
+        let Some(first) = view.blockers.first() else {
+            drop(progress);
+            view.notes.iter().for_each(|note| output::note(note));
+            output::note(&format!(
+                "{name} holds no replicas, and stopping it loses neither data nor a quorum"
+            ));
+            return Ok(());
+        };
+        progress.show(&match view.blockers.len() {
+            1 => first.text.clone(),
+            count => format!("{} (and {} more)", first.text, count - 1),
+        });
+        let needs_operator = view.blockers.iter().any(|blocker| blocker.fix.is_some());
+        stuck_since = needs_operator.then(|| stuck_since.unwrap_or_else(Instant::now));
+        let is_stuck = stuck_since.is_some_and(|since: Instant| since.elapsed() >= STUCK_TIMEOUT);
+        if is_stuck || started.elapsed() >= timeout {
+            let after = if is_stuck { String::new() } else { format!("after {}, ", Span(timeout)) };
+            return Err(not_safe(client, name, &after, &view, &replicas).await?);
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+async fn not_safe(
+    client: &Client,
+    name: &str,
+    after: &str,
+    view: &DrainView,
+    replicas: &[InstanceView],
+) -> Result<Failure, Failure> {
+    let mut text = format!("{after}it is not safe to stop {name}");
+    for blocker in view.blockers.iter().take(LISTED_MAX) {
+        text.push_str(&format!("\n  {}", blocker.text));
+    }
+    if view.blockers.len() > LISTED_MAX {
+        text.push_str(&format!("\n  and {} more", view.blockers.len() - LISTED_MAX));
+    }
+    for replica in replicas.iter().take(LISTED_MAX) {
+        let (workload, slot) = (&replica.workload, replica.slot);
+        let why: Why = client.get(&format!("/v1/workloads/{workload}/why?slot={slot}")).await?;
+        let reasons = why.reasons.iter().map(|r| format!("{} of {}: {}", r.nodes, why.places.len(), r.text));
+        text.push_str(&format!("\n  {workload}/{slot}: {}", reasons.collect::<Vec<_>>().join("; ")));
+    }
+    let fix = match view.blockers.iter().find_map(|blocker| blocker.fix.as_deref()) {
+        Some(fix) => fix,
+        None if replicas.is_empty() => {
+            "the drain continues: run this command again, or with a longer --timeout"
+        }
+        None => "the drain continues: add capacity for the replicas, and run this command again",
+    };
+    Ok(Failure::new(text).fix(format!("{fix}. To cancel the drain: `orbweave uncordon {name}`")))
+}
+
+/// The checks that a released node's routes allow. They apply while its program has been replaced on disk only.
+async fn of_older_node(client: &Client, node: &NodeView) -> Result<DrainView, Failure> {
+    let (mut view, name) = (DrainView::default(), &node.name);
+    let nodes: Vec<NodeView> = client.get("/v1/nodes").await?;
+    let workloads: Vec<WorkloadView> = client.get("/v1/workloads").await?;
+    for workload in workloads {
+        let Some(known) = describe(client, &workload.name).await? else { continue };
+        let exclusive = known.exclusive.map(|exclusive| [exclusive.voters, exclusive.before]);
+        let sets = exclusive.or(known.stores.map(|stores| [stores.voters, stores.before]));
+        let lacks_quorum = sets.iter().flatten().filter(|voters| voters.contains(&node.id)).any(|voters| {
+            let remains = |other: &&NodeView| other.id != node.id && other.state == NodeState::Alive;
+            nodes.iter().filter(remains).filter(|other| voters.contains(&other.id)).count()
+                <= voters.len() / 2
+        });
+        if lacks_quorum {
+            view.blockers.push(Blocker {
+                text: format!("{}: the voters have no quorum without {name}", workload.name),
+                fix: Some(format!(
+                    "start the other voters, or: orbweave voters {} --replace --wait",
+                    workload.name
+                )),
+            });
+        }
+    }
+    let queues: Option<Vec<QueueView>> =
+        if node.this { optional(client, "/v1/messages").await? } else { None };
+    let messages: u64 = queues.iter().flatten().map(|queue| queue.messages).sum();
+    if messages > 0 {
+        view.blockers
+            .push(Blocker::pending(format!("messages still wait on the disk of {name}: {messages}")));
+    }
+    view.notes.push(format!(
+        "the node that was queried is too old to check secrets, jobs and other nodes' messages: keep the disk of {name}"
+    ));
+    Ok(view)
+}

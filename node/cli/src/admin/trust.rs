@@ -1,0 +1,52 @@
+//! `revoke` and `grant`: whom the mesh trusts, signed with its root keys.
+
+mod revoke;
+mod successors;
+
+pub use revoke::revoke;
+
+use crate::args::GrantArgs;
+use crate::{output, signing};
+use orbweave_failure::Failure;
+use orbweave_host::api::Client;
+use orbweave_host::api::types::Status;
+use orbweave_host::state_dir::{StateDir, read_key_file};
+use orbweave_model::{Hash, Hlc, Wall};
+use orbweave_state::record::{Record, RecordKind};
+use orbweave_trust::{SecretKey, TrustStatement};
+
+/// A key has roles in this mesh, until a moment.
+pub async fn grant(client: &Client, dir: &StateDir, args: GrantArgs) -> Result<(), Failure> {
+    let roots = signing::root_keys(dir, &args.root_keys)?;
+    let key = match (args.key, &args.key_file) {
+        (Some(key), _) => key,
+        (None, Some(file)) if dir.has(file)? => read_key_file(file)?.public(),
+        (None, Some(file)) => {
+            let key = dir.create_key_at(&std::path::absolute(file).map_err(Failure::new)?)?;
+            output::note(&format!("Drew a key: {}, readable by you alone", file.display()));
+            key.public()
+        }
+        (None, None) => return Err(Failure::new("no key is named").fix("give one, or --key-file FILE")),
+    };
+    if revoke::report_on(client, key).await?.is_some_and(|report| report.is_revoked) {
+        return Err(Failure::new(format!(
+            "the key {} is revoked, and a revocation is permanent",
+            key.short()
+        ))
+        .fix("grant the role to a new key: give --key-file with a file that does not exist yet"));
+    }
+    let not_after = Wall(output::now_ms()) + args.lasts.0;
+    let roots: Vec<&SecretKey> = roots.iter().collect();
+    submit(client, &roots, &TrustStatement::Delegate { key, roles: args.roles, not_after }).await?;
+    output::say(&format!("{key} may {} until {not_after} UTC\n", args.roles))
+}
+
+async fn submit(client: &Client, roots: &[&SecretKey], statement: &TrustStatement) -> Result<(), Failure> {
+    let status: Status = client.get("/v1/status").await?;
+    let document = statement.sign(status.mesh, roots);
+    let name = Hash::of(&document).to_string();
+    let hlc = Hlc { wall: Wall(output::now_ms()), count: 0 };
+    let record = Record::sign(roots[0], status.mesh, RecordKind::TRUST, &name, hlc, document);
+    client.post_bytes("/v1/records", record.into()).await?;
+    Ok(())
+}

@@ -1,0 +1,253 @@
+//! `revoke`: lists the records that depend on a key, replaces them, and publishes the revocation.
+
+use super::submit;
+use super::successors::{Action, Signers};
+use crate::args::RevokeArgs;
+use crate::args::trust::RevokeFlags;
+use crate::client::naming::find_node;
+use crate::output::{self, Format, cell, table};
+use crate::signing;
+use crate::workload::wait;
+use http::StatusCode;
+use orbweave_failure::Failure;
+use orbweave_host::api::trust::{Dependent, DependentKind, KeyReport};
+use orbweave_host::api::types::{NodeView, Status};
+use orbweave_host::api::{Client, ClientError};
+use orbweave_host::state_dir::StateDir;
+use orbweave_input::manifest::quantity::Span;
+use orbweave_model::{PublicKey, WorkloadName};
+use orbweave_trust::{Genesis, SecretKey, Strict, TrustStatement};
+use serde::Serialize;
+use tokio::time::Instant;
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Outcome<'a> {
+    key: PublicKey,
+    revoked: bool,
+    affected: &'a [Affected],
+    certified_nodes: &'a [String],
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Affected {
+    kind: DependentKind,
+    name: String,
+    roles: Vec<&'static str>,
+    action: Action,
+    has_data: bool,
+    used_by: Vec<String>,
+    /// Why the action failed.
+    error: Option<String>,
+}
+
+impl Affected {
+    fn new(dependent: &Dependent, action: Action) -> Self {
+        let author = if dependent.kind == DependentKind::Quota { "admission" } else { "operator" };
+        let roles = [(dependent.as_author, author), (dependent.as_publisher, "publisher")];
+        Self {
+            kind: dependent.kind,
+            name: dependent.name.clone(),
+            roles: roles.into_iter().filter(|(applies, _)| *applies).map(|(_, role)| role).collect(),
+            action,
+            has_data: dependent.has_data,
+            used_by: dependent.used_by.clone(),
+            error: None,
+        }
+    }
+}
+
+/// Permanently revokes a key.
+pub async fn revoke(
+    client: &Client,
+    dir: &StateDir,
+    args: RevokeArgs,
+    flags: RevokeFlags,
+) -> Result<(), Failure> {
+    let roots = if flags.dry_run { Vec::new() } else { signing::root_keys(dir, &args.root_keys)? };
+    let roots: Vec<&SecretKey> = roots.iter().collect();
+    let (key, node) = subject(client, &args.subject).await?;
+    let report = match report_on(client, key).await? {
+        Some(report) => report,
+        None if flags.dry_run || flags.resign => {
+            return Err(Failure::new("this node is too old to list the records that depend on a key")
+                .fix("upgrade it, or run the command on a node of this version"));
+        }
+        None => {
+            output::warn(
+                "this node is too old to list the key's workloads and secrets; they are removed with it",
+            );
+            KeyReport::default()
+        }
+    };
+    let plan = |dependent| Affected::new(dependent, Action::of(dependent, flags.resign));
+    let mut affected: Vec<Affected> = report.dependents.iter().map(plan).collect();
+    let mut signers = Signers::new(client, dir, &flags, &report, (key, &roots))?;
+    if !flags.dry_run {
+        check_roots(client, dir, &roots, key).await?;
+        let mut restarting = Vec::new();
+        for (dependent, affected) in report.dependents.iter().zip(&mut affected) {
+            match signers.replace(dependent, affected.action).await {
+                Ok(generation) => restarting.extend(generation),
+                Err(failure) if flags.resign => {
+                    return Err(Failure::new(format!(
+                        "cannot sign {} again, so the key was not revoked: {}",
+                        dependent.name,
+                        failure.message()
+                    ))
+                    .fix("fix that and repeat the command, or revoke without --resign"));
+                }
+                // A record signed by the key must never block its revocation. `stop_remaining` retries it.
+                Err(failure) => affected.error = Some(failure.message().to_owned()),
+            }
+        }
+        until_restarted(client, &restarting, flags.timeout).await;
+        submit(client, &roots, &TrustStatement::Revoke { key }).await?;
+        stop_remaining(client, key, &mut signers, &mut affected).await?;
+    }
+    let certified_nodes = &report.certified_nodes;
+    match flags.output.format {
+        Format::Json => {
+            output::say_json(&Outcome { key, revoked: !flags.dry_run, affected: &affected, certified_nodes })?
+        }
+        Format::Text => output::say(&(listing(&affected) + &summary(key, node.as_ref(), &affected, &flags)))?,
+    }
+    advise(key, &affected, certified_nodes);
+    if report.is_unknown {
+        output::warn(&format!(
+            "this node knows no role, member or record of the key {key}. Unless it is a node of another zone, \
+             check it for a typing error: the key that you meant would still be valid"
+        ));
+    }
+    match affected.iter().find_map(|affected| Some((&affected.name, affected.error.as_ref()?))) {
+        None => Ok(()),
+        Some((name, why)) => Err(Failure::new(format!(
+            "the key is revoked, but {name} has no new record: {why}"
+        ))
+        .fix(format!(
+            "fix that and repeat `orbweave revoke {key}`; until then nodes that join do not know {name}"
+        ))),
+    }
+}
+
+async fn subject(client: &Client, text: &str) -> Result<(PublicKey, Option<NodeView>), Failure> {
+    let Ok(key) = text.parse::<PublicKey>() else {
+        let node = find_node(client, text).await?;
+        return Ok((node.id.into(), Some(node)));
+    };
+    let nodes: Vec<NodeView> = client.get("/v1/nodes").await?;
+    Ok((key, nodes.into_iter().find(|node| PublicKey::from(node.id) == key)))
+}
+
+/// Fetches the report on a key. Returns `None` if the node's version lacks this endpoint.
+pub(super) async fn report_on(client: &Client, key: PublicKey) -> Result<Option<KeyReport>, Failure> {
+    match client.get(&format!("/v1/keys/{key}")).await {
+        Err(ClientError::Refused(error)) if error.status == StatusCode::NOT_FOUND => Ok(None),
+        report => Ok(Some(report?)),
+    }
+}
+
+/// Checks that the root keys can sign the revocation, before any workload is stopped.
+async fn check_roots(
+    client: &Client,
+    dir: &StateDir,
+    roots: &[&SecretKey],
+    key: PublicKey,
+) -> Result<(), Failure> {
+    let status: Status = client.get("/v1/status").await?;
+    let genesis = dir.read(&dir.genesis()).ok();
+    let Some((mesh, genesis)) =
+        genesis.and_then(|bytes| Genesis::verify(&bytes, Some(status.mesh), &Strict).ok())
+    else {
+        return Ok(());
+    };
+    let document = TrustStatement::Revoke { key }.sign(mesh, roots);
+    let verified = TrustStatement::verify(&document, mesh, &genesis, &Strict);
+    verified.map(drop).map_err(|e| Failure::new(e).fix("give the mesh's root keys with --root-key"))
+}
+
+/// Waits for the re-signed replicas to start, because the revocation stops those of the old releases.
+async fn until_restarted(client: &Client, workloads: &[(WorkloadName, u64)], timeout: Span) {
+    let deadline = Instant::now() + timeout.0;
+    for (name, generation) in workloads {
+        let left = deadline - Instant::now();
+        if let Err(failure) = wait::until_running(client, name, *generation, *generation, left).await {
+            output::warn(&format!("revoking although {name} does not fully run yet: {}", failure.message()));
+        }
+    }
+}
+
+/// Replaces records that the key signed while the command ran, and retries replacements that failed earlier.
+async fn stop_remaining(
+    client: &Client,
+    key: PublicKey,
+    signers: &mut Signers<'_>,
+    affected: &mut Vec<Affected>,
+) -> Result<(), Failure> {
+    let remaining = report_on(client, key).await?.unwrap_or_default().dependents;
+    for dependent in remaining.iter().filter(|dependent| dependent.as_author) {
+        let mut item = Affected::new(dependent, Action::of(dependent, false));
+        item.error = signers.replace(dependent, item.action).await.err().map(|e| e.message().to_owned());
+        affected.retain(|other| (other.kind, &other.name) != (item.kind, &item.name));
+        affected.push(item);
+    }
+    Ok(())
+}
+
+fn listing(affected: &[Affected]) -> String {
+    let row = |item: &Affected| {
+        let kind = match item.kind {
+            DependentKind::Workload => "workload",
+            DependentKind::KeptData => "kept data",
+            DependentKind::Secret => "secret",
+            DependentKind::Cordon => "cordon",
+            DependentKind::Quota => "quota",
+            DependentKind::DeletedWorkload | DependentKind::DeletedSecret => return None,
+        };
+        let mut effect = match (&item.error, item.action) {
+            (Some(why), _) => format!("failed: {why}"),
+            (None, Action::Resign) => "signed again".to_owned(),
+            (None, Action::Stop) if item.has_data => "stopped; its data is kept".to_owned(),
+            (None, Action::Stop) => "stopped".to_owned(),
+            (None, Action::Withhold) => "withheld; its value is kept".to_owned(),
+            (None, Action::Keep) => "kept".to_owned(),
+        };
+        if !item.used_by.is_empty() {
+            effect += &format!(" (used by {})", item.used_by.join(", "));
+        }
+        let roles = if item.roles.is_empty() { "-".to_owned() } else { item.roles.join(", ") };
+        Some([kind.to_owned(), item.name.clone(), roles, effect].map(|text| cell(text, None)).into())
+    };
+    let rows: Vec<_> = affected.iter().filter_map(row).collect();
+    if rows.is_empty() { String::new() } else { table(&["KIND", "NAME", "SIGNED AS", "EFFECT"], rows) }
+}
+
+fn summary(key: PublicKey, node: Option<&NodeView>, affected: &[Affected], flags: &RevokeFlags) -> String {
+    let name = node.map_or_else(|| key.short(), |node| node.name.clone());
+    match (flags.dry_run, node) {
+        (true, _) if affected.is_empty() => format!("Dry run: no workload or secret depends on {name}\n"),
+        (true, _) => format!("Dry run: {name} was not revoked\n"),
+        (false, Some(_)) => format!(
+            "Revoked {name}: other nodes drop it and replace its replicas. Its own replicas keep running: switch it off\n"
+        ),
+        (false, None) => format!("Revoked {name}: its signatures are no longer valid\n"),
+    }
+}
+
+fn advise(key: PublicKey, affected: &[Affected], certified_nodes: &[String]) {
+    if affected.iter().any(|item| matches!(item.action, Action::Stop | Action::Withhold)) {
+        output::note(&format!("To run these under your own keys: `orbweave revoke {key} --resign`"));
+    }
+    if affected.iter().any(|item| item.kind == DependentKind::Secret) {
+        output::note(
+            "The key's holder knows the values of these secrets: rotate them with `orbweave secret set`",
+        );
+    }
+    if !certified_nodes.is_empty() {
+        output::warn(&format!(
+            "the revocation invalidates the certificates of {}: these nodes must join again through another admission key",
+            certified_nodes.join(", ")
+        ));
+    }
+}

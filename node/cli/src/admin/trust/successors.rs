@@ -1,0 +1,218 @@
+//! Successors of the records that a revocation removes. Without them an older record would win, or none.
+
+use super::submit;
+use crate::args::trust::RevokeFlags;
+use crate::client::workloads::{describe, options_of, spec_of, submit_with};
+use crate::{output, signing};
+use orbweave_core::secrets::Secret;
+use orbweave_core::workload::WorkloadSpec;
+use orbweave_failure::Failure;
+use orbweave_host::api::Client;
+use orbweave_host::api::trust::{Dependent, DependentKind, KeyReport};
+use orbweave_host::api::types::{RolloutState, Status};
+use orbweave_host::state_dir::{StateDir, random_bytes};
+use orbweave_model::{Hlc, PublicKey, Wall, WorkloadName};
+use orbweave_state::record::{Record, RecordKind};
+use orbweave_trust::{Release, ReleaseStatement, Roles, SecretKey, Strict, TrustStatement};
+use serde::Serialize;
+use std::time::Duration;
+
+/// The life of the delegation to a temporary key. Records stay valid after it ends.
+const TEMPORARY_LIFE: Duration = Duration::from_secs(30 * 60);
+/// A higher generation is not continued: the key's holder may have chosen it to exhaust the numbers.
+const GENERATION_MAX: u64 = u32::MAX as u64;
+
+/// The effect of a revocation on one record.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Action {
+    /// The workload or secret keeps working under the caller's keys.
+    Resign,
+    /// The workload stays listed and keeps its data, but runs nothing.
+    Stop,
+    /// Nodes keep the secret's value, but give it to no workload.
+    Withhold,
+    /// The record stays in effect.
+    Keep,
+}
+
+impl Action {
+    pub fn of(dependent: &Dependent, resign: bool) -> Self {
+        match dependent.kind {
+            DependentKind::Workload | DependentKind::Secret if resign => Self::Resign,
+            DependentKind::Workload => Self::Stop,
+            DependentKind::Secret => Self::Withhold,
+            _ => Self::Keep,
+        }
+    }
+}
+
+/// The keys that sign successors.
+pub struct Signers<'a> {
+    client: &'a Client,
+    revoked: PublicKey,
+    roots: &'a [&'a SecretKey],
+    /// The caller's keys, where they stay valid after the revocation.
+    operator: Option<SecretKey>,
+    publisher: Option<SecretKey>,
+    admission: Option<SecretKey>,
+    /// The publishers whose releases stay valid.
+    publishers: Vec<PublicKey>,
+    /// One sequence for all releases, since workloads may share a release's name.
+    now: Wall,
+}
+
+impl<'a> Signers<'a> {
+    /// Fails if `--resign` or a flag needs a key that is missing or will not be valid.
+    pub fn new(
+        client: &'a Client,
+        dir: &StateDir,
+        flags: &RevokeFlags,
+        report: &KeyReport,
+        (revoked, roots): (PublicKey, &'a [&'a SecretKey]),
+    ) -> Result<Self, Failure> {
+        let valid = |key: Result<SecretKey, Failure>, keys: &[PublicKey], role: Roles, flag: &str| {
+            let key = key?;
+            if keys.contains(&key.public()) {
+                return Ok(key);
+            }
+            Err(Failure::new(format!("the key {} may not {role} after the revocation", key.public().short()))
+                .fix(format!(
+                    "create one with `orbweave grant --role {role} --key-file FILE`, and give {flag} FILE"
+                )))
+        };
+        let operator = signing::operator_key(dir, flags.operator_key.as_deref());
+        let operator = valid(operator, &report.operators, Roles::OPERATE, "--operator-key");
+        let publisher = signing::publisher_key(dir, flags.key.as_deref());
+        let publisher = valid(publisher, &report.publishers, Roles::PUBLISH, "--key");
+        let required =
+            |key: Result<SecretKey, Failure>, is_needed| if is_needed { key.map(Some) } else { Ok(key.ok()) };
+        let has_releases = report.dependents.iter().any(|dependent| dependent.as_publisher);
+        let admission = signing::admission_key(dir, None).ok();
+        Ok(Self {
+            client,
+            revoked,
+            roots,
+            operator: required(operator, flags.resign || flags.operator_key.is_some())?,
+            publisher: required(publisher, flags.resign && has_releases)?,
+            admission: admission.filter(|key| report.admitters.contains(&key.public())),
+            publishers: report.publishers.clone(),
+            now: Wall(output::now_ms()),
+        })
+    }
+
+    /// The caller's key with this role. Without one the roots delegate the role to a key that exists only in memory.
+    async fn key(&mut self, role: Roles) -> Result<&SecretKey, Failure> {
+        let slot = if role == Roles::ADMIT { &mut self.admission } else { &mut self.operator };
+        let key = match slot.take() {
+            Some(key) => key,
+            None => {
+                let roots: Vec<_> =
+                    self.roots.iter().copied().filter(|root| root.public() != self.revoked).collect();
+                if roots.is_empty() {
+                    return Err(Failure::new(format!("no key may {role} after the revocation")));
+                }
+                let key = SecretKey::from_bytes(random_bytes().map_err(Failure::new)?);
+                let not_after = Wall(output::now_ms()) + TEMPORARY_LIFE;
+                submit(
+                    self.client,
+                    &roots,
+                    &TrustStatement::Delegate { key: key.public(), roles: role, not_after },
+                )
+                .await?;
+                key
+            }
+        };
+        Ok(slot.insert(key))
+    }
+
+    /// Submits the successor of a record. Returns the workload and its generation if replicas have to start.
+    pub async fn replace(
+        &mut self,
+        dependent: &Dependent,
+        action: Action,
+    ) -> Result<Option<(WorkloadName, u64)>, Failure> {
+        if dependent.is_stopped && !dependent.as_author && action != Action::Resign {
+            return Ok(None);
+        }
+        let client = self.client;
+        let mesh = client.get::<Status>("/v1/status").await?.mesh;
+        let (kind, role, body) = match dependent.kind {
+            DependentKind::Cordon => (RecordKind::CORDON, Roles::OPERATE, dependent.body.clone()),
+            DependentKind::Quota => (RecordKind::QUOTA, Roles::ADMIT, dependent.body.clone()),
+            DependentKind::Secret | DependentKind::DeletedSecret => {
+                let (secret, revoked) = Secret::decode_stored(&dependent.body).map_err(Failure::new)?;
+                let body = match action {
+                    Action::Withhold => secret.encode_withheld(revoked.unwrap_or(self.revoked)),
+                    _ => secret.encode(),
+                };
+                (RecordKind::SECRET, Roles::OPERATE, body)
+            }
+            DependentKind::Workload | DependentKind::KeptData | DependentKind::DeletedWorkload => {
+                let name: WorkloadName = dependent.record_key.parse().map_err(Failure::new)?;
+                let (spec, options) =
+                    (self.next_spec(&name, dependent, action).await?, options_of(client, &name).await?);
+                submit_with(client, self.key(Roles::OPERATE).await?, mesh, &name, (&spec, &options)).await?;
+                let starts = action == Action::Resign && (dependent.as_publisher || dependent.is_stopped);
+                return Ok(starts.then_some((name, spec.generation)));
+            }
+        };
+        // Of two records with the same generation the later one wins.
+        let hlc = Hlc { wall: Wall(output::now_ms().max(dependent.signed_ms + 1)), count: 0 };
+        let record = Record::sign(self.key(role).await?, mesh, kind, &dependent.record_key, hlc, body);
+        client.post_bytes("/v1/records", record.into()).await?;
+        Ok(None)
+    }
+
+    async fn next_spec(
+        &self,
+        name: &WorkloadName,
+        dependent: &Dependent,
+        action: Action,
+    ) -> Result<WorkloadSpec, Failure> {
+        let known = spec_of(self.client, name).await?;
+        let known = known.ok_or_else(|| Failure::new(format!("the node no longer knows {name}")))?;
+        if known.generation > GENERATION_MAX && dependent.as_author {
+            return Err(Failure::new(format!("its generation {} is implausibly high", known.generation)));
+        }
+        let generation = known.generation.saturating_add(1);
+        // The revision before an unfinished or failed rollout is still needed. Any other must not run again.
+        let state = describe(self.client, name).await?.and_then(|d| d.rollout).map(|rollout| rollout.state);
+        let needs_previous =
+            dependent.is_stopped || state.is_some_and(|state| state != RolloutState::Complete);
+        if action != Action::Resign {
+            let mut spec = WorkloadSpec { generation, ..known.stopped_by(self.revoked) };
+            if let Some(rollout) = spec.rollout.as_mut().filter(|_| needs_previous) {
+                rollout.previous = known.rollout.and_then(|rollout| rollout.previous);
+            }
+            return Ok(spec);
+        }
+        let mut spec = match known.before_stop() {
+            None if dependent.is_stopped => {
+                return Err(Failure::new("its release was not kept: deploy it again"));
+            }
+            before => WorkloadSpec { generation, ..before.unwrap_or(known) },
+        };
+        if let (true, Some(publisher)) = (dependent.as_publisher, &self.publisher) {
+            spec.release = self.sign_again(&spec.release, publisher)?;
+            if let Some(rollout) = &mut spec.rollout {
+                rollout.previous.take_if(|_| !needs_previous);
+                rollout.proven = None;
+                if let Some(previous) = &mut rollout.previous {
+                    previous.release = self.sign_again(&previous.release, publisher)?;
+                }
+            }
+        }
+        Ok(spec)
+    }
+
+    /// The same component and version under the caller's key, unless the release stays valid.
+    fn sign_again(&self, bytes: &[u8], publisher: &SecretKey) -> Result<Vec<u8>, Failure> {
+        let stated = Release::read(bytes, &Strict).map_err(Failure::new)?;
+        if self.publishers.contains(&stated.publisher) {
+            return Ok(bytes.to_vec());
+        }
+        let (sequence, expires) = (self.now.0, self.now + signing::DEPLOY_LIFE);
+        Ok(ReleaseStatement { publisher: publisher.public(), sequence, expires, ..stated }.sign(publisher))
+    }
+}

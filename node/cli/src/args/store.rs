@@ -1,0 +1,160 @@
+//! Arguments of the `store` subcommands.
+
+use super::OutputArg;
+use clap::{Args, Subcommand};
+use orbweave_input::manifest::quantity::Span;
+use orbweave_model::WorkloadName;
+use orbweave_model::uses::SharedName;
+use std::fmt;
+use std::path::PathBuf;
+use std::str::FromStr;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum StoreCommand {
+    /// List stores and containers with their size, number of copies and health
+    #[command(alias = "list")]
+    Ls(ListArgs),
+    #[command(flatten)]
+    Data(DataCommand),
+    /// Recover a store or exclusive workload from one surviving copy after a permanent loss of quorum
+    Recover(RecoverArgs),
+}
+
+/// The commands that read and write the contents of stores.
+#[derive(Debug, Clone, Subcommand)]
+pub enum DataCommand {
+    /// List the keys in a store or the objects in a container
+    #[command(
+        after_help = "Examples:\n  orbweave store keys shop\n  orbweave store keys shop/carts --prefix user:"
+    )]
+    Keys(KeysArgs),
+    /// Print the value of a key or the contents of an object
+    #[command(
+        after_help = "Examples:\n  orbweave store get shop/carts user:7\n  orbweave store get shop/images logo.png > logo.png"
+    )]
+    Get(GetArgs),
+    /// Back up stores and containers to a file while they stay online
+    ///
+    /// Each exported value or object was current at some point during the export. The file is not a point-in-time
+    /// snapshot: stop all writers first if keys must be consistent with each other.
+    #[command(
+        after_help = "Examples:\n  orbweave store export shop shop.backup\n  orbweave store export shop/images - | gzip > images.backup.gz"
+    )]
+    Export(ExportArgs),
+    /// Restore a backup into a deployed workload, in this mesh or another
+    ///
+    /// The whole file is verified before any data is changed. TTLs restart at the time of the import.
+    #[command(
+        after_help = "Examples:\n  orbweave store import shop shop.backup\n  orbweave store import shop/carts shop.backup --replace"
+    )]
+    Import(ImportArgs),
+}
+
+/// Selects one store.
+#[derive(Debug, Clone, Args)]
+pub struct OneStore {
+    /// Store or container: WORKLOAD/STORE, WORKLOAD if the workload has only one, or shared:NAME
+    pub name: StoreName,
+    /// Select the container when a key-value store has the same name
+    #[arg(long)]
+    pub container: bool,
+}
+
+/// The arguments of `store keys`.
+#[derive(Debug, Clone, Args)]
+pub struct KeysArgs {
+    #[command(flatten)]
+    pub store: OneStore,
+    /// List only keys that start with this text
+    #[arg(long, value_name = "TEXT")]
+    pub prefix: Option<String>,
+    #[command(flatten)]
+    pub output: OutputArg,
+}
+
+/// The arguments of `store get`.
+#[derive(Debug, Clone, Args)]
+pub struct GetArgs {
+    #[command(flatten)]
+    pub store: OneStore,
+    /// Key or object name
+    pub key: String,
+}
+
+/// The arguments of `store export`.
+#[derive(Debug, Clone, Args)]
+pub struct ExportArgs {
+    /// Data to export: WORKLOAD for all its stores and containers, WORKLOAD/STORE for one, or shared:NAME
+    pub name: StoreName,
+    /// Backup file to write, or '-' for standard output
+    pub file: PathBuf,
+    /// Skip objects that cannot be read from any node, with a warning for each
+    #[arg(long)]
+    pub skip_unreadable: bool,
+    #[command(flatten)]
+    pub output: OutputArg,
+}
+
+/// The arguments of `store import`.
+#[derive(Debug, Clone, Args)]
+pub struct ImportArgs {
+    /// Destination: WORKLOAD for everything in the file, WORKLOAD/STORE for one store, or shared:NAME
+    pub name: StoreName,
+    /// Backup file to read, or '-' for standard input
+    pub file: PathBuf,
+    /// Allow importing into non-empty stores, and delete keys that are not in the backup
+    #[arg(long)]
+    pub replace: bool,
+    #[command(flatten)]
+    pub output: OutputArg,
+}
+
+/// `OWNER` or `OWNER/STORE`. The owner is a workload or a shared store.
+#[derive(Debug, Clone)]
+pub struct StoreName {
+    pub owner: WorkloadName,
+    pub store: Option<String>,
+}
+
+impl FromStr for StoreName {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let (owner, store) = text.split_once('/').map_or((text, None), |(owner, store)| (owner, Some(store)));
+        Ok(Self { owner: SharedName::parse_owner(owner)?, store: store.map(str::to_owned) })
+    }
+}
+
+impl fmt::Display for StoreName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&SharedName::display_owner(&self.owner))?;
+        self.store.iter().try_for_each(|store| write!(f, "/{store}"))
+    }
+}
+
+/// `store ls`
+#[derive(Debug, clap::Args)]
+pub struct ListArgs {
+    /// Output format
+    #[command(flatten)]
+    pub output: OutputArg,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct RecoverArgs {
+    /// Workload name, or shared:NAME[.NAMESPACE] for a shared store
+    #[arg(value_parser = SharedName::parse_owner)]
+    pub name: WorkloadName,
+    /// Name or ID prefix of the voter whose copy to use [default: the only ready voter]
+    #[arg(long, value_name = "NODE")]
+    pub from: Option<String>,
+    /// Skip the confirmation prompt
+    #[arg(long)]
+    pub yes: bool,
+    /// Maximum time to wait for the store or workload to become available
+    #[arg(long, value_name = "TIME", default_value = "10m", value_parser = Span::of_call)]
+    pub timeout: Span,
+    /// Operator key file [default: operator.key in the state directory]
+    #[arg(long, value_name = "FILE")]
+    pub operator_key: Option<PathBuf>,
+}

@@ -1,0 +1,35 @@
+//! Admin API requests that several commands share.
+
+pub(crate) mod interrupt;
+pub(crate) mod naming;
+pub(crate) mod nodes;
+pub(crate) mod workloads;
+
+use bytes::Bytes;
+use orbweave_failure::Failure;
+use orbweave_host::api::types::BlobResponse;
+use orbweave_host::api::{Client, ClientError};
+use orbweave_model::Hash;
+
+pub async fn hand_in(client: &Client, bytes: Bytes) -> Result<Hash, Failure> {
+    let expected = Hash::of(&bytes);
+    let answer = client.post_bytes("/v1/blobs", bytes).await?;
+    let BlobResponse { hash, .. } =
+        serde_json::from_slice(&answer).map_err(|e| ClientError::Malformed(e.to_string()))?;
+    if hash != expected {
+        return Err(Failure::new(format!("the node keeps {hash}, but {expected} was handed in")));
+    }
+    Ok(hash)
+}
+
+/// The response of a route, or None if the node is too old to have it.
+pub async fn optional<T: serde::de::DeserializeOwned>(
+    client: &Client,
+    path: &str,
+) -> Result<Option<T>, Failure> {
+    match client.get(path).await {
+        Ok(response) => Ok(Some(response)),
+        Err(ClientError::Refused(error)) if error.status == http::StatusCode::NOT_FOUND => Ok(None),
+        Err(error) => Err(error.into()),
+    }
+}

@@ -1,0 +1,14 @@
+//! Commands that report the state of the mesh, its nodes and its workloads.
+
+pub(crate) mod describe;
+pub(crate) mod doctor;
+pub(crate) mod list;
+pub(crate) mod messages;
+pub(crate) mod paths;
+pub(crate) mod preferences;
+pub(crate) mod redact;
+pub(crate) mod status;
+pub(crate) mod support;
+pub(crate) mod ui;
+pub(crate) mod why;
+pub(crate) mod zones;

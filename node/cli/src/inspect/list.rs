@@ -1,0 +1,263 @@
+//! `ps`, `get` and `nodes`.
+
+use super::paths::{self, NodeWithPath};
+use crate::args::{GetArgs, ListArgs, PsArgs};
+use crate::client::naming::{is_part, no_workload, parts_of, workload};
+use crate::client::workloads::spec_of;
+use crate::output::{self, Format, Paint, cell, hints, named, phase_paint, printable, state_paint, table};
+use crate::store::listing::{self, belongs_to};
+use crate::workload::rollout::what_runs_instead;
+use comfy_table::Cell;
+use orbweave_failure::Failure;
+use orbweave_host::api::backend::StopReasons;
+use orbweave_host::api::types::{InstanceView, NodeState, NodeView, RouteView, Service, WorkloadView};
+use orbweave_host::api::voters::GroupView;
+use orbweave_host::api::{Client, ClientError};
+use orbweave_input::manifest::quantity::Cpu;
+use orbweave_model::WorkloadName;
+use orbweave_model::uses::SharedName;
+use serde::Serialize;
+
+/// Every slot and who holds it: of all workloads, of one, or of those of an application.
+pub async fn ps(client: &Client, args: PsArgs) -> Result<(), Failure> {
+    let mut instances: Vec<InstanceView> = client.get("/v1/instances?everywhere=true").await?;
+    if let Some(name) = &args.name {
+        let names = match workload(client, name).await? {
+            Some(known) => vec![known.workload.name],
+            None => parts_of(client, name).await?,
+        };
+        if names.is_empty() {
+            return Err(no_workload(client, name).await);
+        }
+        instances.retain(|instance| names.contains(&instance.workload));
+    }
+    instances.sort_by(|a, b| (&a.workload, a.slot, a.node).cmp(&(&b.workload, b.slot, b.node)));
+    if args.output.format == Format::Json {
+        return output::say_json(&instances);
+    }
+    if instances.is_empty() {
+        output::note(&match &args.name {
+            Some(name) => {
+                hints::typed(&format!("Nothing of {name} runs; `orbweave describe {name}` says how it is"))
+            }
+            None => "Nothing runs in this mesh; deploy something with `orbweave deploy -f FILE`".to_owned(),
+        });
+        return Ok(());
+    }
+    let rows = instances.iter().map(|i| {
+        let mut row = vec![cell(i.workload.as_str(), None)];
+        row.extend(instance_cells(i));
+        row
+    });
+    output::say(&table(&["WORKLOAD", "SLOT", "PHASE", "NODE", "EPOCH", "SINCE", "NOTE"], rows.collect()))
+}
+
+/// Slot, phase, node, epoch, age and note.
+pub fn instance_cells(i: &InstanceView) -> Vec<Cell> {
+    let node = named(&i.node_name, &i.node.map_or_else(|| "-".to_owned(), |id| id.short()));
+    let (epoch, since) = match i.node {
+        // Its node did not say.
+        Some(_) if i.since_ms == 0 => (i.epoch.to_string(), "unknown".to_owned()),
+        Some(_) => (i.epoch.to_string(), output::age(i.since_ms)),
+        None => ("-".to_owned(), "-".to_owned()),
+    };
+    vec![
+        cell(i.slot.to_string(), None),
+        cell(format!("{:?}", i.phase), Some(phase_paint(i.phase))),
+        cell(node, None),
+        cell(epoch, None),
+        cell(since, None),
+        cell(printable(&i.note), Some(Paint::Dim)),
+    ]
+}
+
+/// A workload with the stored data that it owns or uses.
+#[derive(Serialize)]
+struct Listed<'a> {
+    #[serde(flatten)]
+    workload: &'a WorkloadView,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    data: Vec<&'a GroupView>,
+    /// Why a revocation stopped it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    stopped: Option<&'a String>,
+}
+
+impl<'a> Listed<'a> {
+    fn new(workload: &'a WorkloadView, groups: &'a [GroupView], stopped: &'a StopReasons) -> Self {
+        let data = groups.iter().filter(|group| belongs_to(group, &workload.name)).collect();
+        Self { workload, data, stopped: stopped.get(&workload.name) }
+    }
+}
+
+/// The workloads that a revocation stopped. A node of an earlier release reports none.
+pub async fn stop_reasons(client: &Client) -> Result<StopReasons, Failure> {
+    match client.get("/v1/stopped").await {
+        Err(ClientError::Refused(error)) if error.status == http::StatusCode::NOT_FOUND => {
+            Ok(StopReasons::new())
+        }
+        reasons => Ok(reasons?),
+    }
+}
+
+/// The workloads: all, one, or those of an application.
+pub async fn get(client: &Client, args: GetArgs) -> Result<(), Failure> {
+    let mut workloads: Vec<WorkloadView> = client.get("/v1/workloads").await?;
+    // `store ls` lists the records that own shared stores.
+    workloads.retain(|w| !w.deleted || SharedName::of_owner(&w.name).is_none());
+    workloads.sort_by(|a, b| a.name.cmp(&b.name));
+    let is_application = |name: &WorkloadName| workloads.iter().any(|w| is_part(w, name));
+    let is_one =
+        |w: &WorkloadView, name: &WorkloadName| w.name == *name && !(w.deleted && is_application(name));
+    let one = args.name.as_ref().filter(|name| workloads.iter().any(|w| is_one(w, name)));
+    match (&args.name, one) {
+        (_, Some(name)) => workloads.retain(|w| w.name == *name),
+        (Some(application), None) => workloads.retain(|w| is_part(w, application)),
+        (None, None) => workloads.retain(|w| args.all || !w.deleted),
+    }
+    let mut groups = GroupView::all(client).await?;
+    groups.retain(|group| workloads.iter().any(|w| belongs_to(group, &w.name)));
+    let stopped = stop_reasons(client).await?;
+    let listed: Vec<Listed<'_>> =
+        workloads.iter().map(|workload| Listed::new(workload, &groups, &stopped)).collect();
+    match (&args.name, listed.first()) {
+        (Some(name), None) => Err(no_workload(client, name).await),
+        (Some(_), Some(workload)) if one.is_some() && args.output.format == Format::Json => {
+            output::say_json(workload)
+        }
+        _ if args.output.format == Format::Json => output::say_json(&listed),
+        (None, None) => {
+            output::note("No workload in this mesh; deploy one with `orbweave deploy -f FILE`");
+            Ok(())
+        }
+        _ => {
+            output::say(&workload_table(&listed))?;
+            for (name, reason) in listed.iter().filter_map(|l| Some((&l.workload.name, l.stopped?))) {
+                output::warn(&format!("{name} is {}", printable(reason)));
+            }
+            listing::warn(&groups);
+            note_rollbacks(client, &workloads).await
+        }
+    }
+}
+
+/// The table has what is wanted, also where that did not come up.
+async fn note_rollbacks(client: &Client, workloads: &[WorkloadView]) -> Result<(), Failure> {
+    for workload in workloads.iter().filter(|workload| workload.rolled_back_to.is_some()) {
+        let (name, spec) = (&workload.name, spec_of(client, &workload.name).await?);
+        if let Some(runs) = spec.and_then(|spec| what_runs_instead(workload, &spec)) {
+            let why = format!("`orbweave events {name}` says why");
+            output::note(&hints::typed(&format!("{name} runs {runs}; {why}")));
+        }
+    }
+    Ok(())
+}
+
+fn workload_table(listed: &[Listed<'_>]) -> String {
+    let now = output::now_ms();
+    let has_data = listed.iter().any(|listed| !listed.data.is_empty());
+    let rows = listed.iter().map(|&Listed { workload: w, ref data, stopped }| {
+        let (running, paint) = match w {
+            _ if w.deleted => ("deleted".to_owned(), Paint::Dim),
+            _ if stopped.is_some() => ("stopped".to_owned(), Paint::Red),
+            _ if w.running >= w.replicas => (format!("{}/{}", w.running, w.replicas), Paint::Green),
+            _ => (format!("{}/{}", w.running, w.replicas), Paint::Yellow),
+        };
+        let mut row = vec![
+            cell(w.name.as_str(), None),
+            cell(running, Some(paint)),
+            cell(&*w.version, None),
+            cell(generation_text(w), None),
+            cell(route_text(w.route.as_ref()), None),
+            cell(if w.deleted { "-".to_owned() } else { w.component.short() }, None),
+            cell(output::age(now.saturating_sub(w.created_ms)), None),
+        ];
+        row.extend(has_data.then(|| {
+            match data.iter().max_by_key(|group| (group.health, group.change.is_some())) {
+                Some(worst) => cell(listing::state(worst), Some(listing::paint(worst.health))),
+                None => cell("-", None),
+            }
+        }));
+        row
+    });
+    let mut header = vec!["NAME", "RUNNING", "VERSION", "GENERATION", "ROUTE", "COMPONENT", "CHANGED"];
+    header.extend(has_data.then_some("DATA"));
+    table(&header, rows.collect())
+}
+
+/// The generation that is wanted, and the one that runs if that did not come up.
+pub fn generation_text(workload: &WorkloadView) -> String {
+    match workload.rolled_back_to {
+        Some(runs) => format!("{}, rolled back to {runs}", workload.generation),
+        None => workload.generation.to_string(),
+    }
+}
+
+/// A route in one word: `hello.mesh/api`.
+pub fn route_text(route: Option<&RouteView>) -> String {
+    let Some(route) = route else { return "-".to_owned() };
+    let host = route.host.as_deref().unwrap_or("*");
+    format!("{host}{}", route.path.as_deref().unwrap_or("/"))
+}
+
+/// Its state, and whether it takes anything new: people may have taken it out of service, its disk
+/// may be full, or all that it has is taken.
+pub fn state_text(node: &NodeView) -> String {
+    let service = match node.service {
+        Service::Open if node.state == NodeState::Alive && node.free.instances == 0 => ", takes nothing new",
+        Service::Open => "",
+        Service::Cordoned => ", cordoned",
+        Service::Drained => ", drained",
+    };
+    format!("{:?}{service}", node.state)
+}
+
+/// The nodes.
+pub async fn nodes(client: &Client, args: ListArgs) -> Result<(), Failure> {
+    let mut nodes: Vec<NodeView> = client.get("/v1/nodes").await?;
+    nodes.sort_by(|a, b| (&a.name, a.id).cmp(&(&b.name, b.id)));
+    let paths = paths::get(client).await?;
+    let with_path = |node| NodeWithPath::new(node, paths.as_ref());
+    if args.output.format == Format::Json {
+        return output::say_json(&nodes.iter().map(with_path).collect::<Vec<_>>());
+    }
+    let rows = nodes.iter().map(|n| {
+        let rtt =
+            if n.this { "self".to_owned() } else { n.rtt_us.map_or("-".to_owned(), output::round_trip) };
+        let address = with_path(n).path.and_then(|path| path.address).or(n.addresses.first().copied());
+        vec![
+            cell(&*n.name, None),
+            cell(n.id.short(), None),
+            cell(state_text(n), Some(state_paint(n.state))),
+            cell(rtt, None),
+            paths::cell(with_path(n).path),
+            cell(format!("{}/{}", Cpu(n.free.cpu_milli), Cpu(n.capacity.cpu_milli)), None),
+            cell(
+                format!("{}/{}", output::bytes(n.free.memory_bytes), output::bytes(n.capacity.memory_bytes)),
+                None,
+            ),
+            cell(format!("{}/{}", n.free.instances, n.capacity.instances), None),
+            cell(n.labels.to_string(), None),
+            cell(address.map_or("-".to_owned(), |address| address.to_string()), None),
+        ]
+    });
+    let header = [
+        "NAME",
+        "ID",
+        "STATE",
+        "RTT",
+        "PATH",
+        "CPU FREE/ALL",
+        "MEMORY FREE/ALL",
+        "SLOTS FREE/ALL",
+        "LABELS",
+        "ADDRESS",
+    ];
+    output::say(&table(&header, rows.collect()))?;
+    if nodes.iter().any(|n| n.state == NodeState::Down) {
+        output::note(
+            "Some are down as seen from here: `orbweave doctor` says where they are sought, and what helps",
+        );
+    }
+    Ok(())
+}

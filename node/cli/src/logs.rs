@@ -1,0 +1,6 @@
+//! The `logs` and `events` commands.
+
+pub(crate) mod empty;
+pub(crate) mod follow;
+pub(crate) mod lines;
+pub(crate) mod tail;

@@ -1,0 +1,225 @@
+//! Explains a failed `join`: each address that was tried, the likely cause, and the fix.
+
+use crate::output::printable;
+use orbweave_failure::Failure;
+use orbweave_input::address::is_private;
+use orbweave_net::traversal::{self, Attempt, JoinError};
+use orbweave_trust::Ticket;
+
+/// The port that restrictive firewalls and proxies usually allow.
+const HTTPS_PORT: u16 = 443;
+
+/// The error as the user reads it.
+pub fn explain(ticket: &Ticket, error: &JoinError) -> Failure {
+    let issuer = ticket.issuer.short();
+    let attempts = match error {
+        JoinError::Unreachable(attempts) => attempts,
+        JoinError::Failed(error) => {
+            return Failure::new(format!(
+                "cannot join through node {issuer}: {}",
+                printable(&error.to_string())
+            ))
+            .fix("if the ticket is used up or has expired, make another one with `orbweave ticket create`");
+        }
+    };
+    let mut text = format!("cannot join: node {issuer}, which made the ticket, was not reached");
+    let width = attempts.iter().map(|attempt| attempt.address.to_string().len()).max().unwrap_or(0);
+    for Attempt { address, udp, tcp } in attempts {
+        let outcome = printable(&format!("UDP: {udp}; TCP: {tcp}"));
+        text.push_str(&format!("\n  {:<width$}  {outcome}", address.to_string()));
+    }
+    let (cause, fix) = diagnose(ticket, attempts);
+    Failure::new(format!("{text}\n  likely cause: {cause}")).fix(fix)
+}
+
+/// The most specific cause that fits, and its fix.
+fn diagnose(ticket: &Ticket, attempts: &[Attempt]) -> (String, String) {
+    use traversal::Failure::{NoRoute, OtherNode, Refused};
+    let peer = format!("--peer {}@HOST:PORT", ticket.issuer);
+    let public_address = format!(
+        "if that node has a public address or a forwarded port, add {peer} here, or restart it with \
+         --advertise HOST[:PORT] and make a new ticket"
+    );
+    let is_running = "check with `orbweave status` there that the node runs";
+    // Loopback is in every ticket, and says something about the issuer only if there is nothing else.
+    let mut relevant: Vec<&Attempt> = attempts.iter().filter(|a| !a.address.ip().is_loopback()).collect();
+    let is_loopback_only = relevant.is_empty();
+    if is_loopback_only {
+        relevant = attempts.iter().collect();
+    }
+    let is_private_only = relevant.iter().all(|a| is_private(a.address.ip()));
+    if !is_private_only {
+        relevant.retain(|a| !is_private(a.address.ip()));
+    }
+    let any = |test: fn(&traversal::Failure) -> bool| relevant.iter().any(|a| test(&a.udp) || test(&a.tcp));
+    if relevant.is_empty() {
+        return ("the ticket has no address".to_owned(), public_address);
+    }
+    if any(|failure| matches!(failure, OtherNode(_))) {
+        let cause =
+            "another node responded and could not pass the request on, so the issuer is down or has moved";
+        return (cause.to_owned(), format!("{is_running}, then make a new ticket or add {peer}"));
+    }
+    if is_loopback_only {
+        let cause = "the ticket has only loopback addresses, and the node does not run on this machine";
+        return (
+            cause.to_owned(),
+            format!("{is_running}; to join from another machine, restart it with --forget listen"),
+        );
+    }
+    // On a shared private network, a refused connection shows that the address is reachable.
+    if is_private_only && !any(|failure| matches!(failure, Refused)) {
+        let cause =
+            "only private addresses are known, and this machine is on another network or the node is down";
+        return (cause.to_owned(), public_address);
+    }
+    if let Some((cause, fix)) = diagnose_proxy(&relevant, &peer) {
+        return (format!("UDP gets no response, and the HTTP proxy {cause}"), fix);
+    }
+    if relevant.iter().all(|a| matches!(a.tcp, NoRoute)) {
+        let family = match relevant.iter().filter(|a| a.address.is_ipv4()).count() {
+            0 => "IPv6 addresses",
+            all if all == relevant.len() => "IPv4 addresses",
+            _ => "addresses",
+        };
+        let fix = format!(
+            "check this machine's network; if it lacks that IP version, add --peer NODEID@HOST:PORT for a member \
+             that it can reach, or {peer} for another address of the issuer"
+        );
+        return (format!("this machine has no route to these {family}"), fix);
+    }
+    if any(|failure| matches!(failure, Refused)) {
+        let cause = "the node is down, or a firewall or router rejects connections to its mesh port";
+        return (
+            cause.to_owned(),
+            format!("{is_running}; if its address or port is another one, add {peer}"),
+        );
+    }
+    let mut fix = format!(
+        "{is_running}, that its firewall allows UDP and TCP to the mesh port, and that the address it \
+         advertises is right (if not, add {peer})"
+    );
+    if relevant.iter().all(|a| a.address.port() != HTTPS_PORT) {
+        fix.push_str(
+            "; if this network allows only HTTPS, restart that node with --fallback-port 443 and make a new ticket",
+        );
+    } else {
+        fix.push_str("; if this network requires a proxy, set HTTPS_PROXY");
+    }
+    ("a firewall drops both UDP and TCP, the address is wrong, or the node's machine is down".to_owned(), fix)
+}
+
+/// The proxy failure and its fix, if an attempt failed at the proxy.
+fn diagnose_proxy(attempts: &[&Attempt], peer: &str) -> Option<(&'static str, String)> {
+    let errors = attempts.iter().filter_map(|attempt| match &attempt.tcp {
+        traversal::Failure::Proxy(text) => Some((attempt.address.port(), text.as_str())),
+        _ => None,
+    });
+    let mut errors: Vec<(u16, &str)> = errors.collect();
+    // A proxy that allows only port 443 rejects the other ports, which explains nothing.
+    let has_https_port = errors.iter().any(|(port, _)| *port == HTTPS_PORT);
+    errors.retain(|(port, _)| !has_https_port || *port == HTTPS_PORT);
+    errors.first()?;
+    let any = |part: &str| errors.iter().any(|(_, text)| text.contains(part));
+    let port_fix = if has_https_port {
+        ""
+    } else {
+        "; most proxies allow only port 443, so restart that node with --fallback-port 443 and make a new ticket"
+    };
+    Some(if any("not supported") {
+        ("has an unsupported scheme", "set HTTPS_PROXY=http://HOST:PORT".to_owned())
+    } else if any("cannot be reached") {
+        ("cannot be reached", "check the host and port in HTTPS_PROXY, and that the proxy runs".to_owned())
+    } else if any("requires credentials") {
+        ("requires credentials", "set HTTPS_PROXY=http://USER:PASSWORD@HOST:PORT".to_owned())
+    } else if any("rejected the credentials or the destination") {
+        (
+            "rejected the credentials or the destination",
+            format!(
+                "check the user and password in HTTPS_PROXY, and that the proxy allows this address{port_fix}"
+            ),
+        )
+    } else {
+        (
+            "did not open a connection",
+            format!(
+                "check HTTPS_PROXY and NO_PROXY, that the node runs, and that the address it advertises is \
+                 right (if not, add {peer}){port_fix}"
+            ),
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use orbweave_model::{MeshId, NodeId, Wall};
+    use traversal::Failure::{NoRoute, OtherNode, Proxy, Refused, Timeout};
+
+    /// The message and the fix, after UDP timed out everywhere and TCP failed as given.
+    fn explained(tcp: Vec<(&str, traversal::Failure)>) -> String {
+        let attempt =
+            |(address, tcp): (&str, _)| Attempt { address: address.parse().unwrap(), udp: Timeout, tcp };
+        let (mesh, issuer) = (MeshId([1; 32]), NodeId([2; 32]));
+        let ticket =
+            Ticket { mesh, issuer, addresses: Vec::new(), token: [3; 32], expires: Wall(0), uses: 1 };
+        explain(&ticket, &JoinError::Unreachable(tcp.into_iter().map(attempt).collect())).to_string()
+    }
+
+    #[test]
+    fn every_address_is_listed_with_both_transports() {
+        let text = explained(vec![("192.0.2.1:8081", Refused), ("[2001:db8::1]:8081", NoRoute)]);
+        assert!(
+            text.contains(&format!("\n  192.0.2.1:8081      UDP: {Timeout}; TCP: {Refused}\n")),
+            "{text}"
+        );
+        assert!(
+            text.contains(&format!("\n  [2001:db8::1]:8081  UDP: {Timeout}; TCP: {NoRoute}\n")),
+            "{text}"
+        );
+    }
+
+    #[test]
+    fn each_proxy_failure_has_its_own_fix() {
+        const REJECTED: &str = "rejected the credentials or the destination";
+        let fix = |attempts: &[(&str, &str)]| {
+            let text = explained(attempts.iter().map(|(at, error)| (*at, Proxy((*error).into()))).collect());
+            text.split_once("likely cause").unwrap().1.to_owned()
+        };
+        for (error, advice, is_port_suspected) in [
+            ("not supported", "HTTPS_PROXY=http://HOST:PORT", false),
+            ("cannot be reached", "that the proxy runs", false),
+            ("requires credentials", "USER:PASSWORD@", false),
+            (REJECTED, "user and password", true),
+            ("did not connect in time", "--peer 0202", true),
+        ] {
+            let text = fix(&[("192.0.2.1:8081", error), ("10.0.0.1:443", "not supported")]);
+            assert!(text.contains(advice) && text.contains("--fallback-port") == is_port_suspected, "{text}");
+            let text = fix(&[("192.0.2.1:8081", REJECTED), ("192.0.2.1:443", error)]);
+            assert!(text.contains(advice) && !text.contains("--fallback-port"), "{text}");
+        }
+    }
+
+    #[test]
+    fn the_likely_cause_follows_from_the_outcomes() {
+        let loopback = || ("127.0.0.1:8081", Refused);
+        let public = |tcp| vec![("192.0.2.1:8081", tcp), ("10.0.0.1:8081", Timeout), loopback()];
+        for (attempts, cause, fix) in [
+            (vec![("10.0.0.1:8081", Timeout), loopback()], "only private addresses", "--advertise HOST"),
+            (vec![("10.0.0.1:8081", Proxy("403".into()))], "only private addresses", "--peer 0202"),
+            (vec![("10.0.0.1:8081", Refused), loopback()], "the node is down, or", "orbweave status"),
+            (vec![loopback()], "only loopback addresses", "--forget listen"),
+            (public(Timeout), "a firewall drops", "--fallback-port 443"),
+            (vec![("192.0.2.1:443", Timeout)], "a firewall drops", "set HTTPS_PROXY"),
+            (public(Timeout), "the address is wrong", "--peer 0202"),
+            (public(Refused), "the node is down, or", "orbweave status"),
+            (public(Proxy("403".into())), "the HTTP proxy", "NO_PROXY"),
+            (public(OtherNode("no route".into())), "another node responded", "new ticket"),
+            (vec![("[2001:db8::1]:8081", NoRoute), loopback()], "no route to these IPv6", "--peer NODEID"),
+            (Vec::new(), "the ticket has no address", "--advertise"),
+        ] {
+            let text = explained(attempts);
+            assert!(text.contains(cause) && text.contains(fix), "{cause}: {text}");
+        }
+    }
+}

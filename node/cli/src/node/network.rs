@@ -1,0 +1,63 @@
+//! The network settings of `up` and `join`, validated for the driver.
+
+use super::settings::Settings;
+use orbweave_failure::Failure;
+use orbweave_host::driver::UpOptions;
+use orbweave_host::driver::network::{NetworkOptions, listen_tcp};
+use std::io::ErrorKind;
+use std::net::SocketAddr;
+
+/// Half of a node record's addresses, which leaves space for those that the node finds itself.
+const ADVERTISED_MAX: usize = 8;
+
+/// Also checks that the fallback port can be opened.
+pub fn options(settings: &Settings, up: &UpOptions) -> Result<NetworkOptions, Failure> {
+    let mut options = NetworkOptions::default();
+    for address in settings.advertise.iter().flatten().map(|address| address.or_port(up.mesh().port())) {
+        if !options.advertise.contains(&address) {
+            options.advertise.push(address);
+        }
+    }
+    if options.advertise.len() > ADVERTISED_MAX {
+        let given = options.advertise.len();
+        return Err(Failure::new(format!(
+            "{given} advertised addresses are more than the {ADVERTISED_MAX} allowed"
+        ))
+        .fix("advertise a DNS name that has several addresses"));
+    }
+    let named = settings.peers.iter().flatten().filter(|peer| peer.address.socket().is_none());
+    options.named_peers = named.map(|peer| (peer.node, peer.address.clone())).collect();
+    options.no_relay = settings.relay == Some(false);
+    options.relay_bytes_per_s = settings.relay_limit.map(|limit| limit.0);
+    // The mesh port accepts the fallback anyway.
+    options.fallback_port = settings.fallback_port.filter(|port| *port != up.mesh().port());
+    options.port_mapping = settings.port_mapping == Some(true);
+    if let Some(port) = options.fallback_port {
+        check_fallback_port(port, up)?;
+    }
+    Ok(options)
+}
+
+fn check_fallback_port(port: u16, up: &UpOptions) -> Result<(), Failure> {
+    const OTHER_PORT: &str = "choose another --fallback-port, or remove it with --forget fallback-port";
+    let used = [
+        (up.port, "HTTP ingress"),
+        (up.port + 2, "dashboard"),
+        (up.https().map_or(0, |(address, _)| address.port()), "HTTPS ingress"),
+    ];
+    if let Some((_, user)) = used.iter().find(|(used, _)| *used == port) {
+        return Err(
+            Failure::new(format!("--fallback-port {port} is the port of this node's {user}")).fix(OTHER_PORT)
+        );
+    }
+    let address = SocketAddr::new(up.listen, port);
+    let Err(error) = listen_tcp(address) else { return Ok(()) };
+    let fix = match error.kind() {
+        ErrorKind::PermissionDenied => {
+            "ports below 1024 need a privilege: sudo setcap cap_net_bind_service=+ep \"$(command -v orbweave)\""
+        }
+        ErrorKind::AddrNotAvailable => "this machine has no such address: correct --listen",
+        _ => OTHER_PORT,
+    };
+    Err(Failure::new(format!("cannot listen on {address} (--fallback-port): {error}")).fix(fix))
+}

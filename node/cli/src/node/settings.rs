@@ -1,0 +1,427 @@
+//! What `up` and `join` were told, remembered in `node.yaml` of the state directory: a
+//! restart without flags is the same node at the same place. A flag goes before what is
+//! remembered, and is remembered in its place once the node is up with it.
+
+use crate::args::node::{INSTANCES_MAX, PORT_MAX, absolute};
+use crate::args::{
+    CompileMemory, CompileTime, Delay, FolderArg, Forget, ForgetFlag, InterfaceArg, NodeArgs, NodeFlags,
+    PeerArg, RelayLimit, ZoneArg,
+};
+use orbweave_failure::Failure;
+use orbweave_host::driver::CompileOptions;
+use orbweave_host::state_dir::StateDir;
+use orbweave_ingress::proxies::IpRange;
+use orbweave_input::address::Advertised;
+use orbweave_input::manifest::quantity::{Cpu, Memory, Power};
+use orbweave_input::manifest::{ManifestError, decode, field, parse_yaml};
+use orbweave_model::Label;
+use serde::{Deserialize, Deserializer};
+use std::fmt::Write;
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+
+const HEAD: &str = "\
+# What `orbweave up` and `orbweave join` were told. The next start uses it again; a flag
+# that is given then goes before it and is kept here. Change it while the node is down,
+# or let `orbweave up --forget NAME` take one away.
+";
+
+/// What is remembered. What is not there has its default.
+#[derive(Debug, Clone, Default, PartialEq, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
+pub(crate) struct Settings {
+    /// Labels of this node.
+    #[serde(deserialize_with = "field::parsed_list")]
+    pub labels: Option<Vec<Label>>,
+    /// The zone of this node.
+    #[serde(deserialize_with = "field::parsed_option")]
+    pub zone: Option<ZoneArg>,
+    /// The first of the four ports.
+    #[serde(deserialize_with = "port")]
+    pub port: Option<u16>,
+    /// The address to listen on.
+    #[serde(deserialize_with = "field::parsed_option")]
+    pub listen: Option<IpAddr>,
+    /// Nodes to ask first.
+    #[serde(deserialize_with = "field::parsed_list")]
+    pub peers: Option<Vec<PeerArg>>,
+    /// Addresses at which other nodes reach this one.
+    #[serde(deserialize_with = "field::parsed_list")]
+    pub advertise: Option<Vec<Advertised>>,
+    /// Whether to relay for other members.
+    pub relay: Option<bool>,
+    /// Bytes per second to relay for each peer at most.
+    #[serde(deserialize_with = "field::parsed_option")]
+    pub relay_limit: Option<RelayLimit>,
+    /// An additional TCP port for peers that cannot use UDP.
+    #[serde(deserialize_with = "fallback_port")]
+    pub fallback_port: Option<u16>,
+    /// Whether to request a port mapping from the router.
+    pub port_mapping: Option<bool>,
+    /// Whether to look for nodes on the local network.
+    pub mdns: Option<bool>,
+    /// Whether to push news by gossip.
+    pub gossip: Option<bool>,
+    /// Processor time to offer.
+    #[serde(deserialize_with = "field::parsed_option")]
+    pub cpu: Option<Cpu>,
+    /// Memory to offer.
+    #[serde(deserialize_with = "memory")]
+    pub memory: Option<Memory>,
+    /// Replicas to hold at most.
+    #[serde(deserialize_with = "instances")]
+    pub instances: Option<u32>,
+    /// Accelerators to offer.
+    #[serde(deserialize_with = "field::parsed_option")]
+    pub accelerators: Option<Cpu>,
+    /// Power to offer on average.
+    #[serde(deserialize_with = "field::parsed_option")]
+    pub power: Option<Power>,
+    /// Interfaces, or packages of them, that no guest gets.
+    #[serde(deserialize_with = "field::parsed_list")]
+    pub denies: Option<Vec<InterfaceArg>>,
+    /// Where this node's contacts are written.
+    #[serde(deserialize_with = "field::parsed_option")]
+    pub contacts: Option<PathBuf>,
+    /// What says how the emulated links are.
+    #[serde(deserialize_with = "field::parsed_option")]
+    pub links: Option<PathBuf>,
+    /// Processor time that compiling one component may take.
+    #[serde(deserialize_with = "field::parsed_option")]
+    pub compile_time: Option<CompileTime>,
+    /// Memory that compiling one component may take.
+    #[serde(deserialize_with = "field::parsed_option")]
+    pub compile_memory: Option<CompileMemory>,
+    /// Where compiled components are kept.
+    #[serde(deserialize_with = "field::parsed_option")]
+    pub cache: Option<PathBuf>,
+    /// The certificate of the HTTP ingress.
+    #[serde(deserialize_with = "field::parsed_option")]
+    pub tls_cert: Option<PathBuf>,
+    /// Its key.
+    #[serde(deserialize_with = "field::parsed_option")]
+    pub tls_key: Option<PathBuf>,
+    /// Proxies whose word about a client counts.
+    #[serde(deserialize_with = "field::parsed_list")]
+    pub trusted_proxies: Option<Vec<IpRange>>,
+    /// Private addresses that workloads may reach.
+    #[serde(deserialize_with = "field::parsed_list")]
+    pub allowed_networks: Option<Vec<IpRange>>,
+    /// Folders that workloads may use.
+    #[serde(deserialize_with = "field::parsed_list")]
+    pub allowed_folders: Option<Vec<FolderArg>>,
+    /// What scratch folders of workloads may hold together.
+    #[serde(deserialize_with = "memory")]
+    pub scratch: Option<Memory>,
+    /// Whether the admin API listens on loopback too.
+    pub admin_tcp: Option<bool>,
+    /// How long a voter may be dead before it is replaced.
+    #[serde(deserialize_with = "field::parsed_option")]
+    pub replace_voters_after: Option<Delay>,
+    /// How long unused components and job data stay on disk.
+    #[serde(deserialize_with = "field::parsed_option")]
+    pub reclaim_after: Option<Delay>,
+}
+
+fn port<'de, D: Deserializer<'de>>(d: D) -> Result<Option<u16>, D::Error> {
+    let port = field::number(d, 1, PORT_MAX)?;
+    u16::try_from(port).map(Some).map_err(serde::de::Error::custom)
+}
+
+fn fallback_port<'de, D: Deserializer<'de>>(d: D) -> Result<Option<u16>, D::Error> {
+    let port = field::number(d, 1, u16::MAX.into())?;
+    u16::try_from(port).map(Some).map_err(serde::de::Error::custom)
+}
+
+fn instances<'de, D: Deserializer<'de>>(d: D) -> Result<Option<u32>, D::Error> {
+    field::number(d, 0, INSTANCES_MAX).map(Some)
+}
+
+fn memory<'de, D: Deserializer<'de>>(d: D) -> Result<Option<Memory>, D::Error> {
+    Memory::any(&String::deserialize(d)?).map(Some).map_err(serde::de::Error::custom)
+}
+
+impl Settings {
+    /// What is remembered in the directory. An error names the file, the line and the field.
+    pub fn remembered(dir: &StateDir) -> Result<Self, Failure> {
+        let path = dir.settings();
+        if !dir.has(&path)? {
+            return Ok(Self::default());
+        }
+        let bytes = dir.read(&path)?;
+        if is_blank(&bytes) {
+            if let Some(last) = Self::of_the_last_start(dir) {
+                return Ok(last);
+            }
+            // With no settings at all the node would open itself on all addresses.
+            let path = path.display();
+            return Err(Failure::new(format!(
+                "{path} is empty, as a power cut leaves it: what this node was told (--listen, --port, --no-mdns, …) is lost"
+            ))
+            .fix(format!("rm {path}, and give the flags again: orbweave up -d --listen IP --port PORT …")));
+        }
+        decode(&bytes).and_then(|text| Self::parse(&text)).map_err(|mut e| {
+            e.file = Some(path);
+            Failure::new(e).fix("mend that line, or delete the file and give the flags again")
+        })
+    }
+
+    /// Whether the file was emptied, and what the node was told is taken from the copy of the last start.
+    pub fn are_taken_back(dir: &StateDir) -> bool {
+        dir.read(&dir.settings()).is_ok_and(|bytes| is_blank(&bytes))
+            && Self::of_the_last_start(dir).is_some()
+    }
+
+    fn of_the_last_start(dir: &StateDir) -> Option<Self> {
+        let bytes = dir.read(&dir.last_settings()).ok().filter(|bytes| !is_blank(bytes))?;
+        Self::parse(&decode(&bytes).ok()?).ok()
+    }
+
+    fn parse(text: &str) -> Result<Self, ManifestError> {
+        let said = |line: &str| !line.trim().is_empty() && !line.trim_start().starts_with('#');
+        if text.lines().any(said) { parse_yaml(text) } else { Ok(Self::default()) }
+    }
+
+    /// The same after these flags.
+    #[must_use]
+    pub fn told(self, args: &NodeArgs, flags: &NodeFlags) -> Self {
+        self.with_args(args).with_flags(flags)
+    }
+
+    fn with_flags(mut self, flags: &NodeFlags) -> Self {
+        for flag in &flags.forgotten {
+            match flag {
+                ForgetFlag::Advertise => self.advertise = None,
+                ForgetFlag::NoRelay => self.relay = None,
+                ForgetFlag::RelayLimit => self.relay_limit = None,
+                ForgetFlag::FallbackPort => self.fallback_port = None,
+                ForgetFlag::PortMapping => self.port_mapping = None,
+                ForgetFlag::ReplaceVotersAfter => self.replace_voters_after = None,
+                ForgetFlag::ReclaimAfter => self.reclaim_after = None,
+            }
+        }
+        let network = &flags.network;
+        Self {
+            advertise: Some(network.advertise.clone()).filter(|all| !all.is_empty()).or(self.advertise),
+            // A new limit overrides a remembered --no-relay.
+            relay: network.no_relay.then_some(false).or(self.relay.filter(|_| network.relay_limit.is_none())),
+            relay_limit: network.relay_limit.or(self.relay_limit),
+            fallback_port: network.fallback_port.or(self.fallback_port),
+            port_mapping: network.port_mapping.then_some(true).or(self.port_mapping),
+            replace_voters_after: flags.replace_voters_after.or(self.replace_voters_after),
+            reclaim_after: flags.reclaim_after.or(self.reclaim_after),
+            ..self
+        }
+    }
+
+    fn with_args(mut self, args: &NodeArgs) -> Self {
+        args.forget.iter().for_each(|what| self.forget(*what));
+        let some = |flag: bool, value: bool| flag.then_some(value);
+        let list = |given: bool| given.then_some(());
+        Self {
+            labels: list(!args.labels.is_empty()).map(|()| args.labels.clone()).or(self.labels),
+            zone: args.zone.clone().or(self.zone),
+            port: args.port.or(self.port),
+            listen: args.listen.or(self.listen),
+            peers: list(!args.peers.is_empty()).map(|()| args.peers.clone()).or(self.peers),
+            mdns: some(args.no_mdns, false).or(self.mdns),
+            gossip: some(args.no_gossip, false).or(self.gossip),
+            cpu: args.cpu.or(self.cpu),
+            memory: args.memory.or(self.memory),
+            instances: args.instances.or(self.instances),
+            accelerators: args.accelerators.or(self.accelerators),
+            power: args.power.or(self.power),
+            denies: list(!args.denies.is_empty()).map(|()| args.denies.clone()).or(self.denies),
+            contacts: args.contacts.as_deref().map(absolute).or(self.contacts),
+            links: args.links.as_deref().map(absolute).or(self.links),
+            compile_time: args.compile.compile_time.or(self.compile_time),
+            compile_memory: args.compile.compile_memory.or(self.compile_memory),
+            cache: args.compile.cache.as_deref().map(absolute).or(self.cache),
+            tls_cert: args.tls_cert.as_deref().map(absolute).or(self.tls_cert),
+            tls_key: args.tls_key.as_deref().map(absolute).or(self.tls_key),
+            trusted_proxies: list(!args.trusted_proxies.is_empty())
+                .map(|()| args.trusted_proxies.clone())
+                .or(self.trusted_proxies),
+            allowed_networks: list(!args.allowed_networks.is_empty())
+                .map(|()| args.allowed_networks.clone())
+                .or(self.allowed_networks),
+            allowed_folders: list(!args.allowed_folders.is_empty())
+                .map(|()| args.allowed_folders.iter().map(|folder| folder.at(absolute)).collect())
+                .or(self.allowed_folders),
+            scratch: args.scratch.or(self.scratch),
+            admin_tcp: some(args.admin_tcp, true).or(self.admin_tcp),
+            ..self
+        }
+    }
+
+    fn forget(&mut self, what: Forget) {
+        match what {
+            Forget::Label => self.labels = None,
+            Forget::Zone => self.zone = None,
+            Forget::Port => self.port = None,
+            Forget::Listen => self.listen = None,
+            Forget::Peer => self.peers = None,
+            Forget::NoMdns => self.mdns = None,
+            Forget::NoGossip => self.gossip = None,
+            Forget::Cpu => self.cpu = None,
+            Forget::Memory => self.memory = None,
+            Forget::Instances => self.instances = None,
+            Forget::Accelerators => self.accelerators = None,
+            Forget::Power => self.power = None,
+            Forget::Deny => self.denies = None,
+            Forget::Contacts => self.contacts = None,
+            Forget::Links => self.links = None,
+            Forget::CompileTime => self.compile_time = None,
+            Forget::CompileMemory => self.compile_memory = None,
+            Forget::Cache => self.cache = None,
+            // A key alone is for nothing.
+            Forget::TlsCert => (self.tls_cert, self.tls_key) = (None, None),
+            Forget::TlsKey => self.tls_key = None,
+            Forget::TrustedProxy => self.trusted_proxies = None,
+            Forget::AllowNetwork => self.allowed_networks = None,
+            Forget::AllowFolder => self.allowed_folders = None,
+            Forget::Scratch => self.scratch = None,
+            Forget::AdminTcp => self.admin_tcp = None,
+            Forget::All => *self = Self::default(),
+        }
+    }
+
+    /// Keeps it for the next start, unless it is what the file says already: a person may
+    /// have written there. A copy is kept beside it.
+    pub fn remember(&self, dir: &StateDir) -> Result<(), Failure> {
+        if Self::are_taken_back(dir) || Self::remembered(dir)? != *self {
+            dir.write(&dir.settings(), self.to_yaml().as_bytes())?;
+        }
+        if Self::of_the_last_start(dir).as_ref() != Some(self) {
+            dir.write(&dir.last_settings(), self.to_yaml().as_bytes())?;
+        }
+        Ok(())
+    }
+
+    fn to_yaml(&self) -> String {
+        let mut text = HEAD.to_owned();
+        let mut line = |name: &str, value: Option<String>| {
+            if let Some(value) = value {
+                let _ = writeln!(text, "{name}: {value}");
+            }
+        };
+        let list = |items: Vec<String>| format!("[{}]", items.join(", "));
+        let labels = |labels: &Vec<Label>| {
+            list(labels.iter().map(|l| quoted(format!("{}={}", l.key, l.value))).collect())
+        };
+        let peers = |peers: &Vec<PeerArg>| {
+            list(peers.iter().map(|p| quoted(format!("{}@{}", p.node, p.address))).collect())
+        };
+        line("labels", self.labels.as_ref().map(labels));
+        line("zone", self.zone.as_ref().map(quoted));
+        line("port", self.port.map(|port| port.to_string()));
+        line("listen", self.listen.map(quoted));
+        line("peers", self.peers.as_ref().map(peers));
+        line("advertise", self.advertise.as_ref().map(|all| list(all.iter().map(quoted).collect())));
+        line("relay", self.relay.map(|on| on.to_string()));
+        line("relayLimit", self.relay_limit.map(quoted));
+        line("fallbackPort", self.fallback_port.map(|port| port.to_string()));
+        line("portMapping", self.port_mapping.map(|on| on.to_string()));
+        line("mdns", self.mdns.map(|on| on.to_string()));
+        line("gossip", self.gossip.map(|on| on.to_string()));
+        line("cpu", self.cpu.map(quoted));
+        line("memory", self.memory.map(quoted));
+        line("instances", self.instances.map(|n| n.to_string()));
+        line("accelerators", self.accelerators.map(quoted));
+        line("power", self.power.map(quoted));
+        line("denies", self.denies.as_ref().map(|denies| list(denies.iter().map(quoted).collect())));
+        line("contacts", self.contacts.as_ref().map(|path| text_of(path)));
+        line("links", self.links.as_ref().map(|path| text_of(path)));
+        line("compileTime", self.compile_time.map(quoted));
+        line("compileMemory", self.compile_memory.map(quoted));
+        line("cache", self.cache.as_ref().map(|path| text_of(path)));
+        line("tlsCert", self.tls_cert.as_ref().map(|path| text_of(path)));
+        line("tlsKey", self.tls_key.as_ref().map(|path| text_of(path)));
+        let ranges = |all: &Vec<IpRange>| list(all.iter().map(quoted).collect());
+        line("trustedProxies", self.trusted_proxies.as_ref().map(ranges));
+        line("allowedNetworks", self.allowed_networks.as_ref().map(ranges));
+        let folders = |all: &Vec<FolderArg>| {
+            list(all.iter().map(|folder| text_of(Path::new(&folder.to_string()))).collect())
+        };
+        line("allowedFolders", self.allowed_folders.as_ref().map(folders));
+        line("scratch", self.scratch.map(quoted));
+        line("adminTcp", self.admin_tcp.map(|on| on.to_string()));
+        line("replaceVotersAfter", self.replace_voters_after.map(quoted));
+        line("reclaimAfter", self.reclaim_after.map(quoted));
+        text
+    }
+}
+
+/// Whether nothing is left of a file: what is written here begins with a comment.
+fn is_blank(bytes: &[u8]) -> bool {
+    bytes.iter().all(|byte| *byte == 0 || byte.is_ascii_whitespace())
+}
+
+/// Any text as YAML reads it back: a path may have a quote in it.
+fn text_of(path: &Path) -> String {
+    format!("'{}'", path.display().to_string().replace('\'', "''"))
+}
+
+/// As YAML reads it back; nothing that is written so has a quote in it.
+fn quoted(value: impl std::fmt::Display) -> String {
+    format!("\"{value}\"")
+}
+
+impl Settings {
+    /// Returns the configured compilation options, with defaults for those that are not set.
+    pub fn compile_options(&self) -> CompileOptions {
+        let mut options = CompileOptions::default();
+        options.time = self.compile_time.map_or(options.time, |time| time.0.0);
+        options.memory_bytes = self.compile_memory.map_or(options.memory_bytes, |memory| memory.0.0);
+        options.cache = self.cache.clone().or(options.cache);
+        options
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ALL: &str = "labels: [\"tier=edge\"]\nzone: \"7.10\"\nport: 9000\nlisten: \"::1\"\nmdns: false\n\
+                       gossip: false\n\
+                       advertise: [seed.example, \"[2001:db8::1]:443\"]\nrelay: false\nrelayLimit: 2Mi\n\
+                       fallbackPort: 443\nportMapping: true\n\
+                       cpu: 1500m\nmemory: 512Mi\ninstances: 3\naccelerators: 1500m\npower: 20W\n\
+                       denies: [\"wasi:sockets\"]\ncontacts: '/etc/it''s.yaml'\nlinks: '/etc/links.toml'\n\
+                       compileTime: 90s\ncompileMemory: 512Mi\ncache: '/var/cache/a'\n\
+                       tlsCert: '/etc/a b.pem'\ntlsKey: '/etc/a.key'\n\
+                       trustedProxies: [\"10.0.0.0/8\", \"2001:db8::7\"]\n\
+                       allowedNetworks: [\"10.0.0.0/8\"]\nallowedFolders: ['a=/srv/it''s']\n\
+                       scratch: 10Gi\nadminTcp: true\nreplaceVotersAfter: 90s\nreclaimAfter: 2h\n";
+
+    #[test]
+    fn what_is_written_is_read_back() {
+        let all = Settings::parse(ALL).unwrap();
+        assert_eq!((all.port, all.instances, all.mdns), (Some(9_000), Some(3), Some(false)));
+        assert_eq!(all.zone, Some("7.10".parse().unwrap()), "a zone is a text, even of digits");
+        assert_eq!(Settings::parse(&all.to_yaml()).unwrap(), all);
+        let nothing = Settings::default();
+        assert_eq!(Settings::parse(&nothing.to_yaml()).unwrap(), nothing);
+    }
+
+    #[test]
+    fn what_is_wrong_is_named_by_its_line_and_field() {
+        let said = |text: &str| Settings::parse(text).unwrap_err().to_string();
+        assert_eq!(
+            said("mdns: true\nport: 65533\n"),
+            "manifest:2:7: port: 65533 is out of bounds: 1 to 65532 are allowed"
+        );
+        assert!(
+            said("# note\nlabel: [a=b]\n").contains(":2:1: unknown field `label`; did you mean `labels`?")
+        );
+        assert!(said("labels: [tier]\n").starts_with("manifest:1:10: labels[0]: \"tier\" is no label"));
+        assert!(said("zone: \"a b\"\n").starts_with("manifest:1:7: zone: \"a b\" is no name of a zone"));
+        assert!(said("listen: here\n").starts_with("manifest:1:9: listen: "));
+        assert!(
+            said("denies: [sockets]\n").starts_with("manifest:1:10: denies[0]: \"sockets\" is no interface")
+        );
+        assert!(said("compileTime: 10ms\n").ends_with("10ms is out of bounds: 1s to 1d are allowed"));
+        assert!(said("compileMemory: 2\n").ends_with("2 is out of bounds: 64Mi to 1Ti are allowed"));
+        assert!(said("instances: many\n").contains("must be a whole number from 0 to 65536"));
+    }
+}

@@ -1,0 +1,23 @@
+//! How a command that failed is told.
+
+use super::hints;
+use crate::output;
+use orbweave_failure::Failure;
+use std::process::ExitCode;
+
+/// Prints it and gives the exit code.
+pub fn report(failure: &Failure) -> ExitCode {
+    if !failure.is_silent() {
+        let colour = output::colour_on_stderr();
+        output::note(&format!(
+            "{} {}",
+            output::paint(colour, output::Paint::Red, "error:"),
+            failure.message()
+        ));
+        if let Some(fix) = failure.way_out() {
+            let fix = hints::typed(fix);
+            output::note(&format!("  {} {fix}", output::paint(colour, output::Paint::Cyan, "fix:")));
+        }
+    }
+    ExitCode::from(failure.exit_code())
+}

@@ -1,0 +1,35 @@
+//! Progress of a long wait: a spinner on a terminal, occasional lines elsewhere.
+
+use crate::output;
+use indicatif::ProgressBar;
+use std::time::{Duration, Instant};
+
+/// The least time between two lines off a terminal, and before the first.
+const LINE_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Dropping it clears the spinner.
+pub struct Progress {
+    spinner: ProgressBar,
+    last_line: (Instant, String),
+}
+
+impl Progress {
+    pub fn new() -> Self {
+        Self { spinner: output::spinner(), last_line: (Instant::now(), String::new()) }
+    }
+
+    pub fn show(&mut self, text: &str) {
+        if !self.spinner.is_hidden() {
+            self.spinner.set_message(text.to_owned());
+        } else if self.last_line.0.elapsed() >= LINE_INTERVAL && self.last_line.1 != text {
+            output::note(text);
+            self.last_line = (Instant::now(), text.to_owned());
+        }
+    }
+}
+
+impl Drop for Progress {
+    fn drop(&mut self) {
+        self.spinner.finish_and_clear();
+    }
+}

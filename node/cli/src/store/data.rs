@@ -1,0 +1,140 @@
+//! `store keys`, `get`, `export` and `import`: the contents of stores and containers.
+
+mod export;
+mod import;
+mod remote;
+
+use crate::args::store::{DataCommand, GetArgs, KeysArgs, OneStore};
+use crate::output::{self, Format};
+use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
+use orbweave_failure::Failure;
+use orbweave_host::api::Client;
+use orbweave_host::state_dir::StateDir;
+use remote::Remote;
+use serde::Serialize;
+use std::path::Path;
+
+/// Runs `store keys`, `get`, `export` or `import`.
+pub async fn run(client: &Client, _dir: &StateDir, command: DataCommand) -> Result<(), Failure> {
+    match command {
+        DataCommand::Keys(args) => keys(client, args).await,
+        DataCommand::Get(args) => get(client, args).await,
+        DataCommand::Export(args) => export::run(client, args).await,
+        DataCommand::Import(args) => import::run(client, args).await,
+    }
+}
+
+impl OneStore {
+    async fn open<'a>(&self, client: &'a Client) -> Result<Remote<'a>, Failure> {
+        let mut stores = self.name.selected(client).await?;
+        stores.retain(|store| store.info.container || !self.container);
+        if stores.windows(2).any(|pair| pair[0].info.name != pair[1].info.name) {
+            return Err(Failure::new(format!("{} has several stores", self.name))
+                .fix(format!("name one of them: {}", remote::names(&stores))));
+        }
+        let store = stores.into_iter().min_by_key(|store| store.info.container);
+        store.ok_or_else(|| Failure::new(format!("{} has no container", self.name)).fix("omit --container"))
+    }
+}
+
+async fn keys(client: &Client, args: KeysArgs) -> Result<(), Failure> {
+    let (store, prefix) = (args.store.open(client).await?, args.prefix.unwrap_or_default());
+    let is_json = args.output.format == Format::Json;
+    let (mut after, mut is_first) = (cursor_before(&prefix), true);
+    loop {
+        let (page, mut text) = (store.keys(after.as_deref()).await?, String::new());
+        for key in page.keys.iter().filter(|key| key.key.starts_with(&prefix)) {
+            if is_json {
+                text += if std::mem::take(&mut is_first) { "[\n  " } else { ",\n  " };
+                text += &serde_json::to_string(key).map_err(Failure::new)?;
+            } else {
+                text += &printable(&key.key);
+                text.push('\n');
+            }
+        }
+        output::say(&text)?;
+        after = page.next.filter(|next| *next < prefix || next.starts_with(&prefix));
+        if after.is_none() {
+            return if is_json { output::say(if is_first { "[]\n" } else { "\n]\n" }) } else { Ok(()) };
+        }
+    }
+}
+
+/// Returns a pagination cursor that sorts just before the keys that start with `prefix`.
+fn cursor_before(prefix: &str) -> Option<String> {
+    let mut cursor = prefix.to_owned();
+    let last = cursor.pop()?;
+    cursor.extend(u32::from(last).checked_sub(1).and_then(char::from_u32));
+    Some(cursor)
+}
+
+/// Escapes control characters, because keys come from untrusted guests.
+fn printable(key: &str) -> String {
+    if key.contains(char::is_control) { key.escape_debug().to_string() } else { key.to_owned() }
+}
+
+async fn get(client: &Client, args: GetArgs) -> Result<(), Failure> {
+    let store = args.store.open(client).await?;
+    let Some(mut value) = store.value(&args.key, remote::RETRY_FOR).await.map_err(|e| store.failure(e))?
+    else {
+        let flag = if args.store.container { " --container" } else { "" };
+        return Err(Failure::new(format!("{store} has no key {:?}", args.key))
+            .fix(format!("see `orbweave store keys {store}{flag}`")));
+    };
+    while let Some(chunk) = value.next().await.map_err(|e| store.failure(e))? {
+        output::say_bytes(&chunk)?;
+    }
+    Ok(())
+}
+
+fn is_standard_stream(file: &Path) -> bool {
+    file == Path::new("-")
+}
+
+/// Creates a progress bar on standard error. It is hidden unless that is a terminal.
+fn progress(step: &'static str, bytes: u64) -> ProgressBar {
+    let bar = ProgressBar::new(bytes).with_prefix(step).with_finish(ProgressFinish::AndClear);
+    let template = "{prefix} {bar:30} {bytes}/{total_bytes} {msg} ({elapsed}, {eta} left)";
+    if let Ok(style) = ProgressStyle::with_template(template) {
+        bar.set_style(style);
+    }
+    bar.enable_steady_tick(std::time::Duration::from_millis(200));
+    bar
+}
+
+/// The amount of data exported from or imported into one store.
+#[derive(Serialize)]
+struct Transferred {
+    store: String,
+    container: bool,
+    keys: u64,
+    bytes: u64,
+    /// The number of objects that `--skip-unreadable` skipped.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    skipped: Option<u64>,
+}
+
+impl Transferred {
+    fn new(store: &Remote, keys: u64, bytes: u64) -> Self {
+        Self { store: store.to_string(), container: store.info.container, keys, bytes, skipped: None }
+    }
+
+    fn line(&self, verb: &str) -> String {
+        let unit = if self.container { "object" } else { "key" };
+        let plural = if self.keys == 1 { "" } else { "s" };
+        let skipped = self.skipped.map(|count| format!(", {count} skipped")).unwrap_or_default();
+        format!(
+            "{verb} {}: {} {unit}{plural}, {}{skipped}\n",
+            self.store,
+            self.keys,
+            output::bytes(self.bytes)
+        )
+    }
+}
+
+fn summary(verb: &str, stores: &[Transferred], format: Format) -> Result<String, Failure> {
+    match format {
+        Format::Text => Ok(stores.iter().map(|store| store.line(verb)).collect()),
+        Format::Json => Ok(serde_json::to_string_pretty(stores).map_err(Failure::new)? + "\n"),
+    }
+}

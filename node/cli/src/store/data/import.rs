@@ -1,0 +1,270 @@
+//! `store import`.
+
+use super::remote::{Remote, names};
+use super::{Transferred, is_standard_stream, progress, summary};
+use crate::args::store::{ImportArgs, StoreName};
+use crate::output;
+use bytes::Bytes;
+use futures::{StreamExt, TryStreamExt, stream};
+use indicatif::ProgressBar;
+use orbweave_failure::Failure;
+use orbweave_host::api::Client;
+use orbweave_store::Page;
+use orbweave_store::archive::{ArchiveError, Reader, Record, Section, Summary};
+use std::fs::File;
+use std::io::{self, IsTerminal};
+use std::path::Path;
+
+/// A batch of entries ends at this many keys, or once it has this many bytes.
+const BATCH_KEYS: usize = 250;
+const BATCH_BYTES: u64 = 256 << 10;
+/// Concurrent batches, and concurrent objects.
+const BATCHES_MAX: usize = 4;
+const OBJECTS_MAX: usize = 8;
+
+pub async fn run(client: &Client, args: ImportArgs) -> Result<(), Failure> {
+    let stores = args.name.selected(client).await?;
+    let backup = verify(&args.file)?;
+    let pairs = pair(&backup.sections, &stores, &args.name)?;
+    for (section, store) in &pairs {
+        check_fit(section, store)?;
+    }
+    for (_, store) in &pairs {
+        if !args.replace && !is_empty(store).await? {
+            return Err(Failure::new(format!("{store} is not empty, so nothing was imported"))
+                .fix("add --replace to replace its contents with those of the file"));
+        }
+    }
+    let (source, created) = (&backup.source, output::moment(backup.created_ms));
+    output::note(&format!("The backup of {source} from {created} is intact."));
+    let bar =
+        progress("importing", pairs.iter().map(|(section, _)| section.end - section.start.offset()).sum());
+    let mut imported = Vec::new();
+    for (section, store) in pairs {
+        bar.set_message(store.to_string());
+        import(section, store, args.replace, &bar).await.map_err(|failure| {
+            let first = failure.way_out().map(|fix| format!("{fix}; then ")).unwrap_or_default();
+            failure.about("the import is incomplete").fix(format!("{first}run it again with --replace"))
+        })?;
+        imported.push(Transferred::new(store, section.keys, section.bytes));
+    }
+    drop(bar);
+    output::say(&summary("Imported", &imported, args.output.format)?)
+}
+
+/// Reads the whole file. A pipe is copied to a temporary file first, since the import reads it again.
+fn verify(path: &Path) -> Result<Summary, Failure> {
+    let is_stdin = is_standard_stream(path);
+    if is_stdin && io::stdin().is_terminal() {
+        return Err(Failure::new("standard input is a terminal").fix("name a file, or redirect the input"));
+    }
+    let spool = |input: &mut dyn io::Read| {
+        let mut file = tempfile::tempfile()?;
+        io::copy(input, &mut file).map(|_| file)
+    };
+    let read = || {
+        let file = match is_stdin {
+            true => spool(&mut io::stdin())?,
+            false if path.metadata()?.is_file() => File::open(path)?,
+            false => spool(&mut File::open(path)?)?,
+        };
+        let bar = progress("verifying", file.metadata()?.len());
+        Summary::of(Reader::open(file)?, &|offset| bar.set_position(offset))
+    };
+    read().map_err(|error| {
+        let name = if is_stdin { "standard input".into() } else { path.display().to_string() };
+        let failure = Failure::new(format!("cannot import {name}: {error}. Nothing was changed"));
+        match error {
+            ArchiveError::Truncated(_) | ArchiveError::Damaged { .. } => {
+                failure.fix("copy the file again, or use another backup")
+            }
+            ArchiveError::Version(_) => {
+                failure.fix("import it with the release that exported it, or a later one")
+            }
+            ArchiveError::Foreign => failure.fix("if it is compressed or encrypted, unpack it first"),
+            ArchiveError::Io(_) => failure,
+        }
+    })
+}
+
+/// Assigns the file's sections to stores of the same name and kind. If `name` selects a store that the file does not
+/// have, the file's only section of that kind is imported under the new name.
+fn pair<'a>(
+    sections: &'a [Section],
+    stores: &'a [Remote<'a>],
+    name: &StoreName,
+) -> Result<Vec<(&'a Section, &'a Remote<'a>)>, Failure> {
+    let is_same_kind = |section: &Section, store: &Remote| section.is_container == store.info.container;
+    let is_same =
+        |section: &Section, store: &Remote| is_same_kind(section, store) && section.name == store.info.name;
+    let mut pairs = Vec::new();
+    if name.store.is_some() {
+        for store in stores {
+            let of_kind: Vec<&Section> =
+                sections.iter().filter(|section| is_same_kind(section, store)).collect();
+            let only = of_kind.first().filter(|_| of_kind.len() == 1);
+            let found = of_kind.iter().find(|section| is_same(section, store)).or(only);
+            pairs.extend(found.map(|section| (*section, store)));
+        }
+    } else {
+        for section in sections {
+            match stores.iter().find(|store| is_same(section, store)) {
+                Some(store) => pairs.push((section, store)),
+                None if section.keys == 0 => {}
+                None => {
+                    let (kind, field) = match section.is_container {
+                        true => ("container", "uses.blobstore"),
+                        false => ("store", "uses.keyvalue"),
+                    };
+                    let why = format!(
+                        "the file has the {kind} {:?}, and {name} has none of that name in the mesh",
+                        section.name
+                    );
+                    return Err(Failure::new(why).fix(format!(
+                        "add it to `{field}` in the manifest and deploy, or import one store at a time into: {}",
+                        names(stores)
+                    )));
+                }
+            }
+        }
+    }
+    if pairs.is_empty() {
+        let found: Vec<String> = sections.iter().map(|section| format!("{:?}", section.name)).collect();
+        return Err(Failure::new(format!(
+            "no store of the file matches {name}: it has {}",
+            found.join(", ")
+        ))
+        .fix("import into a store of the same name and kind; to rename a store, export it alone"));
+    }
+    Ok(pairs)
+}
+
+fn check_fit(section: &Section, store: &Remote) -> Result<(), Failure> {
+    match store.info.bytes_max {
+        Some(limit) if section.cost <= limit => Ok(()),
+        Some(limit) => {
+            let (needed, limit) = (output::bytes(section.cost), output::bytes(limit));
+            let mib = section.cost.div_ceil(1 << 20);
+            Err(Failure::new(format!(
+                "{store} may hold {limit}, and the backup needs {needed}, so nothing was imported"
+            ))
+            .fix(format!("raise its limit in the manifest to at least `{{ mesh: {mib}Mi }}`, and deploy")))
+        }
+        None => Err(Failure::new(format!("{store} is read-only, since the workload no longer uses it"))
+            .fix("deploy a manifest that names it, or swap its provider back to `mesh` with `provider set`")),
+    }
+}
+
+async fn is_empty(store: &Remote<'_>) -> Result<bool, Failure> {
+    let mut after = None;
+    loop {
+        let page = store.keys(after.as_deref()).await?;
+        if !page.keys.is_empty() || page.next.is_none() {
+            return Ok(page.keys.is_empty());
+        }
+        after = page.next;
+    }
+}
+
+/// The records of one section.
+struct Records {
+    reader: Reader,
+    end: u64,
+}
+
+impl Records {
+    fn of(section: &Section) -> Self {
+        Self { reader: section.start.clone(), end: section.end }
+    }
+
+    fn next(&mut self) -> Result<Option<Record>, Failure> {
+        let record = (self.reader.offset() < self.end).then(|| self.reader.read()).transpose();
+        record.map_err(|error| Failure::new(format!("the file changed after it was verified: {error}")))
+    }
+
+    /// The next key or object name.
+    fn next_key(&mut self) -> Result<Option<String>, Failure> {
+        while let Some(record) = self.next()? {
+            if let Record::Entry(key, _) | Record::Object(key) = record {
+                return Ok(Some(key));
+            }
+        }
+        Ok(None)
+    }
+
+    /// The next entries, and their length in the file.
+    fn next_batch(&mut self) -> Result<Option<(Page, u64)>, Failure> {
+        let (mut page, mut keys, start) = (Page::default(), 0, self.reader.offset());
+        while keys < BATCH_KEYS
+            && self.reader.offset() - start < BATCH_BYTES
+            && let Some(Record::Entry(key, value)) = self.next()?
+        {
+            page.push(key, value);
+            keys += 1;
+        }
+        Ok((keys > 0).then(|| (page, self.reader.offset() - start)))
+    }
+}
+
+async fn import(
+    section: &Section,
+    store: &Remote<'_>,
+    replace: bool,
+    bar: &ProgressBar,
+) -> Result<(), Failure> {
+    if replace {
+        delete_others(section, store).await?;
+    }
+    let mut records = Records::of(section);
+    if !section.is_container {
+        let batches = stream::iter(std::iter::from_fn(|| records.next_batch().transpose()));
+        let write =
+            |(page, length)| async move { store.write_entries(&page).await.map(|()| bar.inc(length)) };
+        return batches.try_for_each_concurrent(BATCHES_MAX, write).await;
+    }
+    let end = bar.position() + section.end - section.start.offset();
+    let next = || records.next_key().transpose().map(|name| Ok((name?, records.reader.clone())));
+    let write = |(name, start): (String, Reader)| async move {
+        store.write_object(&name, || object_body(start.clone(), bar.clone()).boxed()).await
+    };
+    stream::iter(std::iter::from_fn(next)).try_for_each_concurrent(OBJECTS_MAX, write).await?;
+    bar.set_position(end);
+    Ok(())
+}
+
+/// The bytes of the object whose data starts at `reader`. An error aborts the upload.
+fn object_body(mut reader: Reader, bar: ProgressBar) -> impl futures::Stream<Item = io::Result<Bytes>> {
+    let chunks = std::iter::from_fn(move || match reader.read() {
+        Ok(Record::Data(bytes)) => {
+            bar.inc(bytes.len() as u64);
+            Some(Ok(bytes.into()))
+        }
+        Ok(_) => None,
+        Err(error) => Some(Err(io::Error::other(error))),
+    });
+    stream::iter(chunks.fuse())
+}
+
+/// Deletes the store's keys that the file does not have. Both are in ascending order.
+async fn delete_others(section: &Section, store: &Remote<'_>) -> Result<(), Failure> {
+    let mut records = Records::of(section);
+    let (mut wanted, mut after) = (records.next_key()?, None);
+    loop {
+        let (page, mut others) = (store.keys(after.as_deref()).await?, Vec::new());
+        for key in page.keys.into_iter().map(|info| info.key) {
+            while wanted.as_ref().is_some_and(|wanted| *wanted < key) {
+                wanted = records.next_key()?;
+            }
+            if wanted.as_ref() != Some(&key) {
+                others.push(key);
+            }
+        }
+        for keys in others.chunks(BATCH_KEYS) {
+            store.delete(keys).await?;
+        }
+        after = page.next;
+        if after.is_none() {
+            return Ok(());
+        }
+    }
+}

@@ -1,0 +1,169 @@
+//! The names of stores, and a client for their admin routes.
+
+use crate::args::store::StoreName;
+use crate::output;
+use bytes::Bytes;
+use futures::stream::BoxStream;
+use http::StatusCode;
+use orbweave_failure::Failure;
+use orbweave_host::api::client::Pieces;
+use orbweave_host::api::store_data::{KeyPage, StoreInfo};
+use orbweave_host::api::{Client, ClientError};
+use orbweave_model::WorkloadName;
+use orbweave_model::uses::SharedName;
+use orbweave_store::Page;
+use std::fmt::{self, Write};
+use std::sync::Once;
+use std::time::{Duration, Instant};
+
+/// How long a request is retried while the store is unavailable.
+pub const RETRY_FOR: Duration = Duration::from_secs(60);
+const RETRY_AFTER: Duration = Duration::from_millis(250);
+
+impl StoreName {
+    /// The stores and containers that it names: at least one.
+    pub async fn selected<'a>(&self, client: &'a Client) -> Result<Vec<Remote<'a>>, Failure> {
+        let stores: Vec<StoreInfo> = client.get(&format!("/v1/store-data/{}", self.owner)).await?;
+        let stores = stores.into_iter().map(|info| Remote { client, owner: self.owner.clone(), info });
+        let is_named = |store: &Remote| self.store.as_ref().is_none_or(|name| *name == store.info.name);
+        let (selected, others): (Vec<_>, Vec<_>) = stores.partition(is_named);
+        if selected.is_empty() {
+            return Err(Failure::new(format!("there is no store {self}"))
+                .fix(format!("name one of these: {}", names(&others))));
+        }
+        for store in selected.iter().filter(|store| store.info.bytes_max.is_none()) {
+            output::warn(&format!(
+                "{store} is an old copy: the workload now uses another provider, or no longer has this store"
+            ));
+        }
+        Ok(selected)
+    }
+}
+
+/// Their names, for a message.
+pub fn names(stores: &[Remote]) -> String {
+    stores.iter().map(Remote::to_string).collect::<Vec<_>>().join(", ")
+}
+
+/// One store or container.
+pub struct Remote<'a> {
+    client: &'a Client,
+    owner: WorkloadName,
+    pub info: StoreInfo,
+}
+
+impl fmt::Display for Remote<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{}", SharedName::display_owner(&self.owner), self.info.name)
+    }
+}
+
+fn has_status(error: &ClientError, status: StatusCode) -> bool {
+    matches!(error, ClientError::Refused(refusal) if refusal.status == status)
+}
+
+/// Whether an operation was not applied or is indeterminate.
+pub fn is_unavailable(error: &ClientError) -> bool {
+    has_status(error, StatusCode::SERVICE_UNAVAILABLE)
+}
+
+/// Repeats an idempotent request while the store is unavailable, for a time after the first failure.
+async fn retry<T>(
+    time: Duration,
+    request: impl AsyncFn() -> Result<T, ClientError>,
+) -> Result<T, ClientError> {
+    let mut first_failure = None;
+    loop {
+        match request().await {
+            Err(error)
+                if is_unavailable(&error)
+                    && first_failure.get_or_insert_with(Instant::now).elapsed() < time =>
+            {
+                static NOTICE: Once = Once::new();
+                if time == RETRY_FOR {
+                    let seconds = time.as_secs();
+                    NOTICE.call_once(|| {
+                        output::note(&format!("The store is unavailable; retrying for {seconds} s."))
+                    });
+                }
+                tokio::time::sleep(RETRY_AFTER).await;
+            }
+            result => return result,
+        }
+    }
+}
+
+fn percent_encoded(text: &str) -> String {
+    text.bytes().fold(String::new(), |mut encoded, byte| {
+        if byte.is_ascii_alphanumeric() {
+            encoded.push(byte.into());
+        } else {
+            let _ = write!(encoded, "%{byte:02X}");
+        }
+        encoded
+    })
+}
+
+impl Remote<'_> {
+    fn path(&self, route: &str, parameter: &str, value: Option<&str>) -> String {
+        let (Self { owner, info, .. }, store) = (self, percent_encoded(&self.info.name));
+        let parameter =
+            value.map(|value| format!("&{parameter}={}", percent_encoded(value))).unwrap_or_default();
+        format!("/v1/store-data/{owner}/{route}?store={store}&container={}{parameter}", info.container)
+    }
+
+    /// An error with the store's name.
+    pub fn failure(&self, error: ClientError) -> Failure {
+        let is_unavailable = is_unavailable(&error);
+        let failure = Failure::from(error).about(self);
+        if is_unavailable { failure.fix("see the store's health in `orbweave store ls`") } else { failure }
+    }
+
+    /// The keys after a cursor.
+    pub async fn keys(&self, after: Option<&str>) -> Result<KeyPage, Failure> {
+        let path = self.path("keys", "after", after);
+        retry(RETRY_FOR, async || self.client.get(&path).await).await.map_err(|e| self.failure(e))
+    }
+
+    /// The keys and values after a cursor.
+    pub async fn entries(&self, after: Option<&str>) -> Result<Page, Failure> {
+        let path = self.path("entries", "after", after);
+        let bytes = retry(RETRY_FOR, async || self.client.get_bytes(&path).await).await;
+        let page = Page::from_bytes(&bytes.map_err(|e| self.failure(e))?);
+        page.map_err(|e| self.failure(ClientError::Malformed(e.to_string())))
+    }
+
+    /// A value or an object, if it exists.
+    pub async fn value(&self, key: &str, retry_for: Duration) -> Result<Option<Pieces>, ClientError> {
+        let path = self.path("value", "key", Some(key));
+        match retry(retry_for, async || self.client.get_pieces(&path).await).await {
+            Err(error) if has_status(&error, StatusCode::NOT_FOUND) => Ok(None),
+            result => result.map(Some),
+        }
+    }
+
+    /// Sets keys.
+    pub async fn write_entries(&self, page: &Page) -> Result<(), Failure> {
+        let (path, body) = (self.path("entries", "", None), Bytes::from(page.to_bytes()));
+        let written = retry(RETRY_FOR, async || self.client.post_bytes(&path, body.clone()).await).await;
+        written.map(drop).map_err(|e| self.failure(e))
+    }
+
+    /// Writes an object. `body` provides its bytes for each attempt.
+    pub async fn write_object(
+        &self,
+        name: &str,
+        body: impl Fn() -> BoxStream<'static, std::io::Result<Bytes>>,
+    ) -> Result<(), Failure> {
+        let path = self.path("object", "key", Some(name));
+        retry(RETRY_FOR, async || self.client.post_stream(&path, body()).await)
+            .await
+            .map_err(|e| self.failure(e))
+    }
+
+    /// Deletes keys or objects.
+    pub async fn delete(&self, keys: &[String]) -> Result<(), Failure> {
+        let path = self.path("deletions", "", None);
+        retry(RETRY_FOR, async || self.client.post(&path, &keys).await).await.map_err(|e| self.failure(e))
+    }
+}

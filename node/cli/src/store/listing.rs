@@ -1,0 +1,187 @@
+//! `store ls`, and the state of stored data as `status`, `get` and `describe` show it.
+
+use crate::args::store::ListArgs;
+use crate::output::{self, Format, Paint, cell, hints, printable, table};
+use comfy_table::Cell;
+use orbweave_failure::Failure;
+use orbweave_host::api::finding::Finding;
+use orbweave_host::api::voters::{GroupKind, GroupView, Health, UsageView, VoterState, VoterView};
+use orbweave_host::api::{Client, ClientError};
+use orbweave_host::doctor::stores;
+use orbweave_model::WorkloadName;
+
+/// Lists all stores and containers, data retained from deleted workloads, and exclusive workloads.
+pub async fn run(client: &Client, args: ListArgs) -> Result<(), Failure> {
+    let mut groups: Vec<GroupView> = match client.get("/v1/stores").await {
+        Err(ClientError::Refused(error)) if error.status == http::StatusCode::NOT_FOUND => {
+            return Err(Failure::new("the node runs an earlier version, which cannot list its stores")
+                .fix("restart it with this version: orbweave down && orbweave up -d"));
+        }
+        groups => groups?,
+    };
+    groups.sort_by(|a, b| a.name.cmp(&b.name));
+    if args.output.format == Format::Json {
+        return output::say_json(&groups);
+    }
+    if groups.is_empty() {
+        output::note(
+            "No data is stored in this mesh; see `uses.keyvalue` and `uses.blobstore` in a manifest",
+        );
+        return Ok(());
+    }
+    let header = ["OWNER", "STORE", "KIND", "KEYS", "SIZE", "FILL", "COPIES", "HEALTH", "VOTERS", "NOTE"];
+    output::say(&table(&header, groups.iter().flat_map(rows).collect()))?;
+    warn(&groups);
+    Ok(())
+}
+
+/// Returns one row per store. A group without stores still has voters, so it gets one row.
+fn rows(group: &GroupView) -> Vec<Vec<Cell>> {
+    let voter = |voter: &VoterView| match voter.state {
+        VoterState::Ready if !voter.drained => voter.name.clone(),
+        _ => format!("{} ({})", voter.name, voter.state_text()),
+    };
+    let voters = |voters: &[VoterView]| voters.iter().map(voter).collect::<Vec<_>>().join(", ");
+    let users: Vec<&str> = group.users.iter().map(WorkloadName::as_str).collect();
+    let notes = [
+        group.deleted.then(|| "deleted, data kept".to_owned()),
+        (group.kind == GroupKind::Shared).then(|| match users.is_empty() {
+            true => "unused".to_owned(),
+            false => format!("used by {}", users.join(", ")),
+        }),
+        group.change.as_ref().map(|change| format!("moving to {}", voters(&change.to))),
+    ];
+    let note = notes.into_iter().flatten().collect::<Vec<_>>().join("; ");
+    let row = |store: Option<&UsageView>| {
+        let mut row = vec![cell(&*group.name, None)];
+        row.extend(usage_cells(group, store));
+        row.extend([
+            cell(format!("{}/{}", group.copies, group.wanted), None),
+            cell(group.health.to_string(), Some(paint(group.health))),
+            cell(printable(&voters(&group.voters)), None),
+            cell(printable(&note), Some(Paint::Dim)),
+        ]);
+        row
+    };
+    if group.stores.is_empty() { vec![row(None)] } else { group.stores.iter().map(Some).map(row).collect() }
+}
+
+/// Returns the STORE, KIND, KEYS, SIZE and FILL cells of a row.
+fn usage_cells(group: &GroupView, store: Option<&UsageView>) -> [Cell; 5] {
+    let kind = match store {
+        _ if group.kind == GroupKind::Exclusive => "exclusive",
+        Some(store) if store.container => "blobstore",
+        Some(_) => "keyvalue",
+        None => "-",
+    };
+    let or_dash =
+        |text: Option<String>| text.filter(|text| !text.is_empty()).unwrap_or_else(|| "-".to_owned());
+    let fill = |store: &UsageView| {
+        Some(format!("{} % of {}", store.fill_percent()?, output::bytes(store.bytes_max?)))
+    };
+    [
+        cell(or_dash(store.map(|store| printable(&store.name))), None),
+        cell(kind, None),
+        cell(or_dash(store.map(|store| store.keys.to_string())), None),
+        cell(or_dash(store.map(|store| output::bytes(store.bytes))), None),
+        cell(
+            or_dash(store.and_then(fill)),
+            store.filter(|store| store.is_nearly_full()).map(|_| Paint::Yellow),
+        ),
+    ]
+}
+
+/// The colour of a health status.
+pub fn paint(health: Health) -> Paint {
+    match health {
+        Health::Healthy => Paint::Green,
+        Health::Unreplicated | Health::Degraded => Paint::Yellow,
+        Health::Unavailable => Paint::Red,
+    }
+}
+
+fn problem_text(finding: &Finding) -> String {
+    let fix = finding.fix.as_deref().map(|fix| format!("\n  fix: {}", printable(&hints::typed(fix))));
+    format!("{}{}", printable(&finding.what), fix.unwrap_or_default())
+}
+
+/// Prints the problems of these groups to standard error. A single copy in a small mesh causes no warning, and appears
+/// only in tables.
+pub fn warn(groups: &[GroupView]) {
+    let found = orbweave_host::doctor::sorted(stores::findings(groups));
+    for finding in found.iter().filter(|finding| crate::output::fails(finding)) {
+        output::warn(&problem_text(finding));
+    }
+}
+
+/// Whether a workload owns or uses the group's data.
+pub fn belongs_to(group: &GroupView, workload: &WorkloadName) -> bool {
+    group.workload == *workload || group.users.contains(workload)
+}
+
+/// Formats the voters, stores and problems of one group for `describe`.
+pub fn details(group: &GroupView) -> String {
+    let mut text = format!("{}\n", group.summary());
+    if !group.users.is_empty() {
+        let users: Vec<&str> = group.users.iter().map(WorkloadName::as_str).collect();
+        text.push_str(&format!("used by {}\n", users.join(", ")));
+    }
+    let has = |voters: &[VoterView], voter: &VoterView| voters.iter().any(|other| other.id == voter.id);
+    let next = group.change.as_ref().map_or(&group.voters, |change| &change.to);
+    let joining = next.iter().filter(|voter| !has(&group.voters, voter));
+    let voters = group.voters.iter().map(|voter| (voter, if has(next, voter) { "" } else { ", leaving" }));
+    let voters = voters.chain(joining.map(|voter| (voter, ", joining"))).map(|(voter, role)| {
+        let zone = voter.zone.as_deref().unwrap_or("-");
+        [&voter.name, zone, &format!("{}{role}", voter.state_text())]
+            .map(|text| cell(printable(text), None))
+            .into()
+    });
+    text.push_str(&table(&["VOTER", "ZONE", "STATE"], voters.collect()));
+    if !group.stores.is_empty() {
+        let rows = group.stores.iter().map(|store| usage_cells(group, Some(store)).into());
+        text.push_str(&table(&["STORE", "KIND", "KEYS", "SIZE", "FILL"], rows.collect()));
+    }
+    for finding in stores::problems(group).into_iter().chain(stores::old_voters(std::slice::from_ref(group)))
+    {
+        text.push_str(&format!("{}: {}\n", finding.level, problem_text(&finding)));
+    }
+    text
+}
+
+/// Formats the storage section of `status`: counts by health, then the groups that need attention, worst first.
+pub fn status_lines(groups: &[GroupView]) -> String {
+    const LISTED_MAX: usize = 5;
+    if groups.is_empty() {
+        return String::new();
+    }
+    let count = |health: Health| {
+        let count = groups.iter().filter(|group| group.health == health).count();
+        (count > 0).then(|| format!("{count} {health}"))
+    };
+    let counts = [Health::Unavailable, Health::Degraded, Health::Unreplicated, Health::Healthy].map(count);
+    let counts: Vec<String> = counts.into_iter().flatten().collect();
+    let mut text = format!("  stored data   {} (`orbweave store ls`)\n", counts.join(", "));
+    let mut notable: Vec<&GroupView> = groups.iter().filter(|group| state(group) != "healthy").collect();
+    notable.sort_by_key(|group| std::cmp::Reverse(group.health));
+    for group in notable.into_iter().take(LISTED_MAX) {
+        text.push_str(&format!("{:16}{}: {}\n", "", group.name, state(group)));
+    }
+    text
+}
+
+/// Formats a short summary of a group's state.
+pub fn state(group: &GroupView) -> String {
+    let health = match group.health {
+        Health::Healthy => group.health.to_string(),
+        health => format!("{health} {}/{}", group.copies, group.wanted),
+    };
+    let fill =
+        group.stores.iter().filter(|store| store.is_nearly_full()).filter_map(UsageView::fill_percent).max();
+    let parts = [
+        Some(health),
+        group.change.as_ref().map(|change| format!("moving {} %", change.percent())),
+        fill.map(|fill| format!("{fill} % full")),
+        (group.lost_objects > 0).then(|| format!("{} objects lost", group.lost_objects)),
+    ];
+    parts.into_iter().flatten().collect::<Vec<_>>().join(", ")
+}

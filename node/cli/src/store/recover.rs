@@ -1,0 +1,179 @@
+//! `store recover`: rebuilds a voter set that has lost its quorum from one surviving copy.
+
+use super::voters::as_voter;
+use crate::args::store::RecoverArgs;
+use crate::client::interrupt::unless_interrupted;
+use crate::client::naming::no_workload;
+use crate::client::nodes::nodes_of_all_zones;
+use crate::client::workloads::{options_of, spec_of, submit_with};
+use crate::output::progress::Progress;
+use crate::{output, signing};
+use orbweave_core::exclusive::Change;
+use orbweave_core::workload::WorkloadSpec;
+use orbweave_failure::Failure;
+use orbweave_host::api::Client;
+use orbweave_host::api::types::Status;
+use orbweave_host::api::voters::{GroupKind, GroupView, Health, VoterState, VoterView};
+use orbweave_host::state_dir::StateDir;
+use orbweave_input::manifest::quantity::Span;
+use orbweave_model::WorkloadName;
+use orbweave_model::uses::SharedName;
+use std::io::IsTerminal;
+use std::time::Duration;
+use tokio::time::Instant;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+pub(crate) async fn run(client: &Client, dir: &StateDir, args: RecoverArgs) -> Result<(), Failure> {
+    let name = &args.name;
+    let operator = signing::operator_key(dir, args.operator_key.as_deref())?;
+    let group = without_quorum(client, name).await?;
+    let previous = live_previous_voters(client, &group).await?;
+    let survivor = survivor(&group, &previous, args.from.as_deref())?;
+    output::warn(&warning(&group, survivor));
+    if !args.yes {
+        confirm(&group.name)?;
+        // The voters may have returned while the prompt was waiting for input.
+        if without_quorum(client, name).await?.set != group.set {
+            return Err(Failure::new("the voters have changed meanwhile").fix("run the command again"));
+        }
+    }
+    let Some(known) = spec_of(client, name).await? else { return Err(no_workload(client, name).await) };
+    let mut options = options_of(client, name).await?;
+    let mut spec = WorkloadSpec { generation: known.generation + 1, ..known };
+    let voters = spec.exclusive.as_mut().or(options.stores.as_mut().map(|stores| &mut stores.voters));
+    let voters = voters.ok_or_else(|| no_voters(&group.name))?;
+    *voters = voters.restarted_with(vec![survivor.id]);
+    let restart = voters.change();
+    let status: Status = client.get("/v1/status").await?;
+    submit_with(client, &operator, status.mesh, name, (&spec, &options)).await?;
+    let hint = || format!("the recovery continues: see `orbweave voters {}`", group.name);
+    unless_interrupted(until_serving(client, &group, restart, args.timeout), hint).await?;
+    output::say(&format!("Recovered {} from the copy on {}\n", group.name, survivor.name))?;
+    output::note("it grows back to three copies by itself once three nodes are in service");
+    Ok(())
+}
+
+fn no_voters(name: &str) -> Failure {
+    Failure::new(format!("{name} has no voters, or this node is too old to recover them"))
+        .fix("see `orbweave store ls`")
+}
+
+async fn without_quorum(client: &Client, name: &WorkloadName) -> Result<GroupView, Failure> {
+    let group =
+        GroupView::of(client, name).await?.ok_or_else(|| no_voters(&SharedName::display_owner(name)))?;
+    if group.health != Health::Unavailable {
+        let shown = &group.name;
+        return Err(Failure::new(format!(
+            "{shown} has a quorum ({}), and recovery could lose writes",
+            group.summary()
+        ))
+        .fix(format!(
+            "a lost voter is replaced automatically; to do it now: orbweave voters {shown} --replace"
+        )));
+    }
+    Ok(group)
+}
+
+/// Returns the live nodes that an unfinished voter change is removing. They keep their copies until the change
+/// completes.
+async fn live_previous_voters(client: &Client, group: &GroupView) -> Result<Vec<VoterView>, Failure> {
+    let exclusive = spec_of(client, &group.workload).await?.and_then(|spec| spec.exclusive);
+    let stores = options_of(client, &group.workload).await?.stores;
+    let Some(voters) = exclusive.or(stores.map(|stores| stores.voters)) else { return Ok(Vec::new()) };
+    let nodes = nodes_of_all_zones(client).await?;
+    let mut previous = Vec::new();
+    for node in voters.voters.iter().filter(|node| !voters.lenders().contains(node)) {
+        let needed_by: Vec<WorkloadName> = client.get(&format!("/v1/nodes/{node}/needed-by")).await?;
+        let voter = as_voter(*node, &nodes);
+        if voter.state == VoterState::Ready && needed_by.contains(&group.workload) {
+            previous.push(voter);
+        }
+    }
+    Ok(previous)
+}
+
+/// Selects the voter to recover from: a ready voter or, if there is none, the previous voter that `from` names.
+fn survivor<'a>(
+    group: &'a GroupView,
+    previous: &'a [VoterView],
+    from: Option<&str>,
+) -> Result<&'a VoterView, Failure> {
+    let mut ready: Vec<&VoterView> =
+        group.voters.iter().filter(|voter| voter.state == VoterState::Ready).collect();
+    let only_previous = ready.is_empty() && !previous.is_empty();
+    if only_previous {
+        ready.extend(previous);
+    }
+    let names = ready.iter().map(|voter| &*voter.name).collect::<Vec<_>>().join(", ");
+    let is_named = |voter: &&VoterView| {
+        from.is_none_or(|from| {
+            voter.name == from || (from.len() >= 4 && voter.id.to_string().starts_with(from))
+        })
+    };
+    let (shown, matching) = (&group.name, ready.iter().copied().filter(is_named).collect::<Vec<_>>());
+    match (&matching[..], from) {
+        (_, None) if only_previous => Err(Failure::new(format!(
+            "no current voter of {shown} with a complete copy is reachable, but previous voters are: {names}"
+        ))
+        .fix("start a current voter if you can. If they were lost before they had copied the data, name a previous \
+              voter with --from")),
+        ([survivor], _) => Ok(survivor),
+        _ if ready.is_empty() => Err(Failure::new(format!("no voter of {shown} with a complete copy is reachable"))
+            .fix(format!(
+                "start one (see `orbweave voters {shown}`). If all are lost: orbweave delete {shown} --data, deploy \
+                 again, and restore a backup with `orbweave store import`"
+            ))),
+        ([], Some(from)) => Err(Failure::new(format!("{from:?} is not a ready voter of {shown}"))
+            .fix(format!("use --from with one of: {names}"))),
+        _ => Err(Failure::new(format!("several voters of {shown} have a copy"))
+            .fix(format!("choose one with --from: {names}"))),
+    }
+}
+
+fn warning(group: &GroupView, survivor: &VoterView) -> String {
+    let others = group.voters.iter().filter(|voter| voter.id != survivor.id);
+    let others = others.map(|voter| &*voter.name).collect::<Vec<_>>().join(", ");
+    let (shown, survivor) = (&group.name, &survivor.name);
+    let split = match group.kind {
+        GroupKind::Exclusive => "the work would run twice",
+        GroupKind::Stores | GroupKind::Shared => "they would accept writes that are discarded later",
+    };
+    format!(
+        "this makes the copy on {survivor} the only copy of {shown}.\n  \
+         Acknowledged writes that {survivor} missed are lost, even if the other voters ({others}) return.\n  \
+         Continue only if they are gone for good, and not merely cut off from this node.\n  \
+         Never start their disks where they cannot reach this mesh: {split}."
+    )
+}
+
+fn confirm(name: &str) -> Result<(), Failure> {
+    if !std::io::stdin().is_terminal() {
+        return Err(Failure::new("recovery needs a confirmation").fix("run the command again with --yes"));
+    }
+    output::note(&format!("To continue, type {name} and press Enter:"));
+    let mut typed = String::new();
+    std::io::stdin()
+        .read_line(&mut typed)
+        .map_err(|e| Failure::new(format!("cannot read the confirmation: {e}")))?;
+    if typed.trim() == name { Ok(()) } else { Err(Failure::new("not confirmed: nothing was changed")) }
+}
+
+async fn until_serving(
+    client: &Client,
+    lost: &GroupView,
+    restart: Change,
+    timeout: Span,
+) -> Result<(), Failure> {
+    let (started, mut progress, shown) = (Instant::now(), Progress::new(), &lost.name);
+    while started.elapsed() < timeout.0 {
+        let group = GroupView::of(client, &lost.workload).await?;
+        if group.is_some_and(|group| group.set.0 >= restart && group.health != Health::Unavailable) {
+            return Ok(());
+        }
+        progress.show(&format!("waiting until {shown} serves"));
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    Err(Failure::new(format!("after {timeout}, {shown} does not serve yet"))
+        .fix(format!("the recovery continues: see `orbweave voters {shown}`")))
+}

@@ -1,0 +1,270 @@
+//! `voters --to`, `--replace` and `--wait`.
+
+use super::{Voters, ids, is_live, may_vote};
+use crate::args::{VotersArgs, VotersFlags};
+use crate::client::interrupt::unless_interrupted;
+use crate::client::naming::no_workload;
+use crate::client::nodes::find_in_any_zone;
+use crate::client::workloads::{options_of, spec_of, submit_with};
+use crate::output::progress::Progress;
+use crate::{output, signing};
+use orbweave_core::durability::{COPIES, VoterOrder};
+use orbweave_core::exclusive::VOTERS_MAX;
+use orbweave_core::workload::WorkloadSpec;
+use orbweave_failure::Failure;
+use orbweave_host::api::Client;
+use orbweave_host::api::types::{NodeView, Service, Status};
+use orbweave_host::api::voters::{GroupKind, VoterView};
+use orbweave_host::state_dir::StateDir;
+use orbweave_input::manifest::quantity::Span;
+use orbweave_model::uses::SharedName;
+use orbweave_model::{Hlc, NodeId, Wall, WorkloadName};
+use orbweave_scheduler::rank;
+use orbweave_state::record::{Record, RecordKind};
+use orbweave_trust::SecretKey;
+use std::collections::BTreeSet;
+use std::time::Duration;
+use tokio::time::Instant;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Without `--wait`, the time for the voters to start the change.
+const START_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Returns the voters once the change has started, or with `--wait` once it is complete.
+pub(super) async fn run(
+    client: &Client,
+    dir: &StateDir,
+    (args, flags): (&VotersArgs, &VotersFlags),
+    voters: Voters,
+    nodes: &[NodeView],
+) -> Result<Voters, Failure> {
+    let (name, shown) = (&args.name, SharedName::display_owner(&args.name));
+    let is_requested = args.replace || !args.to.is_empty();
+    if is_requested && !is_majority(&voters.current, is_live) {
+        return Err(Failure::new(format!(
+            "most of the voters of {shown} cannot be reached, and choosing new ones needs a majority"
+        ))
+        .fix(format!("start one of them again; if they are lost for good: orbweave store recover {shown}")));
+    }
+    let target = match args.replace {
+        true => replacements(client, name, &voters, nodes).await?,
+        false if is_requested => named(client, &args.to, &voters).await?,
+        false => voters.sets.voters.clone(),
+    };
+    if !args.to.is_empty() && target.len() < COPIES {
+        output::warn(&format!(
+            "with fewer than {COPIES} voters, the loss of one stops {shown}. The set stays this small until you run \
+             `orbweave voters {shown} --replace`"
+        ));
+    }
+    let operator = if !same(&target, &voters.sets.voters) {
+        Some(signing::operator_key(dir, args.operator_key.as_deref())?)
+    } else {
+        if args.replace && voters.sets.before.is_empty() {
+            if let Some(missing) = voters.current.iter().find(|voter| !is_live(voter)) {
+                let name = &missing.name;
+                return Err(Failure::new(format!(
+                    "{name} is missing, and no spare node can replace it as a voter of {shown}"
+                ))
+                .fix(format!("add a node to the mesh, uncordon one, or start {name} again")));
+            }
+            output::note(&format!("{shown} keeps its voters: all are in service, or there is no spare node"));
+        } else if is_requested && voters.sets.before.is_empty() {
+            output::note(&format!("{shown} has these voters already"));
+        }
+        None
+    };
+    let hint = || format!("the change continues: see `orbweave voters {shown}`");
+    unless_interrupted(follow(client, name, (&target, operator.as_ref()), flags, voters), hint).await
+}
+
+/// Requests `target` if there is a key, again whenever another change overtakes the request, and waits.
+async fn follow(
+    client: &Client,
+    name: &WorkloadName,
+    (target, operator): (&[NodeId], Option<&SecretKey>),
+    flags: &VotersFlags,
+    mut voters: Voters,
+) -> Result<Voters, Failure> {
+    let (shown, timeout) =
+        (SharedName::display_owner(name), if flags.wait { flags.timeout.0 } else { START_TIMEOUT });
+    let (started, mut progress, mut requested_after) = (Instant::now(), Progress::new(), None);
+    loop {
+        let set = voters.group.as_ref().map(|group| group.set);
+        let is_settled = voters.sets.before.is_empty();
+        let is_started = operator.is_none() || same(target, &voters.sets.voters);
+        // The mesh may already be growing a set of fewer than three.
+        let is_past = requested_after.is_some() && same(target, &voters.sets.before);
+        if is_past || (is_started && (is_settled || !flags.wait)) {
+            return Ok(voters);
+        }
+        if let Some(operator) = operator.filter(|_| !is_started && requested_after != Some(set)) {
+            request(client, operator, name, &voters, target).await?;
+            requested_after = Some(set);
+        }
+        let state = match voters.group.as_ref().and_then(|group| group.change.as_ref()) {
+            Some(change) => format!("the new voters of {shown} have copied {} %", change.percent()),
+            None if is_settled => format!("the voters of {shown} have not started the change"),
+            None => format!("the new voters of {shown} are copying"),
+        };
+        progress.show(&state);
+        if started.elapsed() >= timeout {
+            return Err(Failure::new(format!("after {}, {state}", Span(timeout))).fix(format!(
+                "the request stays in force: see `orbweave voters {shown}` and `orbweave doctor`"
+            )));
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+        voters = Voters::of(client, name).await?;
+    }
+}
+
+/// Submits an order, or a new specification if the node or too many voters are too old for orders.
+async fn request(
+    client: &Client,
+    operator: &SecretKey,
+    name: &WorkloadName,
+    voters: &Voters,
+    target: &[NodeId],
+) -> Result<(), Failure> {
+    let status: Status = client.get("/v1/status").await?;
+    let takes_orders = is_majority(&voters.current, |voter| is_live(voter) && !voter.too_old);
+    if let Some(group) = voters.group.as_ref().filter(|_| takes_orders) {
+        let order = VoterOrder { after: group.set.0, voters: target.to_vec() }.encode();
+        let hlc = Hlc { wall: Wall(output::now_ms()), count: 0 };
+        let record = Record::sign(operator, status.mesh, RecordKind::VOTER_ORDER, name.as_str(), hlc, order);
+        client.post_bytes("/v1/records", record.into()).await?;
+        return Ok(());
+    }
+    let Some(known) = spec_of(client, name).await? else { return Err(no_workload(client, name).await) };
+    let mut options = options_of(client, name).await?;
+    let exclusive = known.exclusive.as_ref().map(|exclusive| exclusive.followed_by(target.to_vec()));
+    if let (None, Some(stores)) = (&exclusive, &mut options.stores) {
+        output::warn(
+            "these nodes run an older release: writes pause while keys are copied, and objects are copied afterwards. \
+             Keep the previous voters running until every object can be read without them",
+        );
+        stores.voters = stores.voters.followed_by(target.to_vec());
+    }
+    let spec = WorkloadSpec { generation: known.generation + 1, exclusive, ..known };
+    submit_with(client, operator, status.mesh, name, (&spec, &options)).await
+}
+
+fn is_exclusive(voters: &Voters) -> bool {
+    voters.group.as_ref().map_or(voters.sets.lease_ms != 0, |group| group.kind == GroupKind::Exclusive)
+}
+
+/// The zone to which the voters of exclusive work are confined.
+fn fixed_zone(voters: &Voters) -> Option<&str> {
+    voters.current.iter().find_map(|voter| voter.zone.as_deref()).filter(|_| is_exclusive(voters))
+}
+
+/// Resolves and validates the nodes of `--to`.
+async fn named(client: &Client, names: &[String], voters: &Voters) -> Result<Vec<NodeId>, Failure> {
+    let mut target = Vec::new();
+    for name in names {
+        let node = find_in_any_zone(client, name).await?;
+        if !may_vote(&node) {
+            let (why, fix) = match node.service {
+                _ if node.scheduled => ("is on scheduled links", "name nodes on land".to_owned()),
+                Service::Open => {
+                    ("is not alive", "name nodes that `orbweave nodes` shows as alive".to_owned())
+                }
+                _ => ("is out of service", format!("orbweave uncordon {}", node.name)),
+            };
+            return Err(Failure::new(format!("{} cannot vote: it {why}", node.name)).fix(fix));
+        }
+        if let Some(zone) = fixed_zone(voters).filter(|zone| *zone != node.zone) {
+            let why = format!(
+                "{} is in zone {}, and the voters of exclusive work stay in one zone",
+                node.name, node.zone
+            );
+            return Err(Failure::new(why).fix(format!("name nodes of zone {zone}")));
+        }
+        target.push(node.id);
+    }
+    if target.len() > VOTERS_MAX || target.iter().collect::<BTreeSet<_>>().len() < target.len() {
+        return Err(Failure::new(format!("--to takes 1 to {VOTERS_MAX} different nodes")));
+    }
+    Ok(target)
+}
+
+/// The voters after `--replace`.
+async fn replacements(
+    client: &Client,
+    name: &WorkloadName,
+    voters: &Voters,
+    nodes: &[NodeView],
+) -> Result<Vec<NodeId>, Failure> {
+    if let Some(change) = voters.group.as_ref().and_then(|group| group.change.as_ref())
+        && change.to.iter().all(|voter| is_live(voter) && !voter.drained)
+    {
+        return Ok(ids(&change.to));
+    }
+    let mut preferred: Vec<NodeId> = Vec::new();
+    if !is_exclusive(voters) {
+        // The node's own choice spreads voters by labels, so that no site has a majority.
+        preferred = client.get(&format!("/v1/workloads/{name}/store-voters?acrossZones=false")).await?;
+    }
+    let fits = |node: &&NodeView| may_vote(node) && fixed_zone(voters).is_none_or(|zone| zone == node.zone);
+    let able: Vec<(NodeId, &str)> = nodes.iter().filter(fits).map(|node| (node.id, &*node.zone)).collect();
+    let zones: BTreeSet<&str> = voters.current.iter().filter_map(|voter| voter.zone.as_deref()).collect();
+    Ok(replaced(name, (&ids(&voters.current), zones.len() > 1), &able, &preferred))
+}
+
+/// Keeps the voters that are `able` and fills up to three or more. A set that spans zones takes unused zones first,
+/// and any other its own zone. Then `preferred` nodes come first.
+fn replaced(
+    name: &WorkloadName,
+    (voters, spans_zones): (&[NodeId], bool),
+    able: &[(NodeId, &str)],
+    preferred: &[NodeId],
+) -> Vec<NodeId> {
+    let zone_of = |node: &NodeId| able.iter().find(|(id, _)| id == node).map(|(_, zone)| *zone);
+    let mut next: Vec<NodeId> = voters.iter().copied().filter(|voter| zone_of(voter).is_some()).collect();
+    let spare = able.iter().map(|(id, _)| *id).filter(|node| !voters.contains(node));
+    let mut spare = rank::placers(name.as_str(), 0, spare, able.len());
+    spare.sort_by_key(|node| !preferred.contains(node));
+    while next.len() < voters.len().max(COPIES) && !spare.is_empty() {
+        let fits = |node: &NodeId| next.iter().all(|kept| zone_of(kept) != zone_of(node)) == spans_zones;
+        let best = spare.iter().position(fits).unwrap_or(0);
+        next.push(spare.remove(best));
+    }
+    if next.len() < voters.len() {
+        // Without a spare node the missing voter stays: it may come back.
+        return voters.to_vec();
+    }
+    if next.len() == 2 {
+        // A majority of two is both, so the second only adds a way to fail.
+        next.pop();
+    }
+    next
+}
+
+fn is_majority(voters: &[VoterView], counts: impl Fn(&VoterView) -> bool) -> bool {
+    voters.iter().filter(|voter| counts(voter)).count() > voters.len() / 2
+}
+
+fn same(a: &[NodeId], b: &[NodeId]) -> bool {
+    a.iter().collect::<BTreeSet<_>>() == b.iter().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_replacement_comes_from_the_zone_that_lost_its_voter() {
+        let (name, node) = ("kv".parse().unwrap(), |n| NodeId([n; 32]));
+        let voters = [node(1), node(2), node(3)];
+        let mut able: Vec<_> = (4..20).map(|n| (node(n), "east")).collect();
+        able.extend([(node(1), "east"), (node(2), "west"), (node(20), "north")]);
+        assert_eq!(replaced(&name, (&voters, true), &able, &[node(7)]), [node(1), node(2), node(20)]);
+        assert_eq!(
+            replaced(&name, (&voters, false), &able, &[node(20), node(7)]),
+            [node(1), node(2), node(7)]
+        );
+        let two = [(node(1), "east"), (node(2), "west")];
+        assert_eq!(replaced(&name, (&voters, true), &two, &[]), voters);
+        assert_eq!(replaced(&name, (&[node(1)], false), &two, &[]), [node(1)]);
+    }
+}

@@ -1,0 +1,14 @@
+//! Commands that deploy, change and call workloads.
+
+pub(crate) mod call;
+pub mod changes;
+pub(crate) mod deploy;
+pub(crate) mod manifests;
+pub(crate) mod plan;
+pub(crate) mod provider;
+pub(crate) mod push;
+pub(crate) mod rollout;
+pub(crate) mod scale;
+pub(crate) mod secret;
+pub(crate) mod uses;
+pub(crate) mod wait;

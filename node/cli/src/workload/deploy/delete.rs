@@ -1,0 +1,221 @@
+//! `delete`: a generation without replicas, which keeps or drops the workload's data.
+
+use super::shared;
+use crate::args::DeleteArgs;
+use crate::client::naming::{no_workload, parts_of};
+use crate::client::workloads::{options_of, spec_of, submit_with};
+use crate::workload::{manifests, provider};
+use crate::{output, signing};
+use orbweave_core::workload::{PartOf, WorkloadOptions, WorkloadSpec};
+use orbweave_failure::Failure;
+use orbweave_host::api::Client;
+use orbweave_host::api::types::{Status, WorkloadView};
+use orbweave_host::state_dir::StateDir;
+use orbweave_model::uses::SharedName;
+use orbweave_model::{Namespace, WorkloadName};
+use orbweave_trust::SecretKey;
+use std::collections::BTreeSet;
+
+/// The application generation of a deleted workload. No deployed one has it, so no rollout waits for it.
+const NO_GENERATION: u64 = u64::MAX;
+
+/// Deletes workloads, applications or shared stores.
+pub async fn delete(client: &Client, dir: &StateDir, args: DeleteArgs) -> Result<(), Failure> {
+    let operator = signing::operator_key(dir, args.operator_key.as_deref())?;
+    let mut names: Vec<_> = args.names.into_iter().map(|name| (name, None)).collect();
+    if let Some(path) = &args.file {
+        let described = manifests::workloads(path, false)?.into_iter().next();
+        names.extend(described.map(|file| {
+            let metadata = file.manifest.metadata;
+            (file.application.unwrap_or(metadata.name), Some(metadata.namespace))
+        }));
+    }
+    // Everything is checked before anything is deleted.
+    let (mut workloads, mut stores) = (BTreeSet::new(), BTreeSet::new());
+    for (name, namespace) in names {
+        let is_deployed = spec_of(client, &name).await?.is_some_and(|spec| !spec.deleted);
+        match SharedName::of_owner(&name).filter(|_| !is_deployed) {
+            Some(store) => drop(stores.insert(store)),
+            None => {
+                let targets = if is_deployed {
+                    vec![name.clone()]
+                } else {
+                    other_targets(client, name.clone(), args.data).await?
+                };
+                workloads.extend(in_one_namespace(client, &name, targets, namespace).await?);
+            }
+        }
+    }
+    let leaving: Vec<&WorkloadName> = workloads.iter().collect();
+    for store in &stores {
+        check_store(client, store, &leaving, args.data).await?;
+    }
+
+    let mut used = BTreeSet::new();
+    for name in &workloads {
+        used.extend(options_of(client, name).await?.uses.iter().flat_map(|uses| uses.shared()));
+        delete_one(client, &operator, name, args.data).await?;
+        output::say(&format!("Deleted {name}\n"))?;
+        if !args.data && keeps_data(client, name).await? {
+            output::note(&format!(
+                "what it keeps in the mesh stays for the next deployment: `orbweave delete {name} --data` deletes that too"
+            ));
+        }
+    }
+    for store in &stores {
+        delete_one(client, &operator, store.owner(), true).await?;
+        output::say(&format!("Deleted {store}\n"))?;
+    }
+    for store in used.difference(&stores) {
+        let users = shared::users(client, store, &[]).await?;
+        if !users.is_empty() {
+            output::note(&format!("{store} is kept, and is still used by {}", users.join(", ")));
+        } else if keeps_data(client, store.owner()).await? {
+            output::note(&format!(
+                "{store} is kept, and is now unused: `orbweave delete {store} --data` deletes it"
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Resolves a name that no deployed workload has: a deleted workload, or the parts of an application.
+async fn other_targets(
+    client: &Client,
+    name: WorkloadName,
+    with_data: bool,
+) -> Result<Vec<WorkloadName>, Failure> {
+    if with_data && (options_of(client, &name).await?.uses.is_some() || keeps_data(client, &name).await?) {
+        return Ok(vec![name]);
+    }
+    let mut targets = parts_of(client, &name).await?;
+    if with_data {
+        let all: Vec<WorkloadView> = client.get("/v1/workloads").await?;
+        let has_parts = !targets.is_empty();
+        for workload in all.into_iter().filter(|workload| workload.deleted) {
+            let is_named =
+                workload.application.as_ref() == Some(&name) || (workload.name == name && !has_parts);
+            if is_named && options_of(client, &workload.name).await?.drops_stores != Some(true) {
+                targets.push(workload.name);
+            }
+        }
+    }
+    if targets.is_empty() { Err(no_workload(client, &name).await) } else { Ok(targets) }
+}
+
+/// Limits the targets of a name to the manifest's namespace, or without a manifest to a single namespace.
+async fn in_one_namespace(
+    client: &Client,
+    name: &WorkloadName,
+    targets: Vec<WorkloadName>,
+    mut namespace: Option<Namespace>,
+) -> Result<Vec<WorkloadName>, Failure> {
+    let (is_stated, mut own, mut foreign) = (namespace.is_some(), Vec::new(), None);
+    for target in targets {
+        // A deletion by an older version has no namespace.
+        let known =
+            spec_of(client, &target).await?.filter(|known| !known.deleted || known.namespace.is_some());
+        match known.map(|known| known.namespace()) {
+            Some(holder) if holder != *namespace.get_or_insert_with(|| holder.clone()) => {
+                foreign = Some(holder)
+            }
+            _ => own.push(target),
+        }
+    }
+    match (namespace, foreign) {
+        (Some(namespace), Some(holder)) if own.is_empty() => Err(Failure::new(format!(
+            "{name} belongs to the namespace {holder}, and the manifest specifies {namespace}"
+        ))
+        .fix("check `metadata.namespace`; nothing was deleted")),
+        (Some(namespace), Some(holder)) if !is_stated => {
+            Err(Failure::new(format!("{name} has workloads in the namespaces {namespace} and {holder}"))
+                .fix("name the workloads, or the manifest with -f"))
+        }
+        _ => Ok(own),
+    }
+}
+
+async fn check_store(
+    client: &Client,
+    store: &SharedName,
+    leaving: &[&WorkloadName],
+    with_data: bool,
+) -> Result<(), Failure> {
+    if !keeps_data(client, store.owner()).await? {
+        return Err(Failure::new(format!("there is no store {store}")).fix("see `orbweave store ls`"));
+    }
+    let users = shared::users(client, store, leaving).await?;
+    if !users.is_empty() {
+        return Err(Failure::new(format!("{store} is used by {}", users.join(", ")))
+            .fix("delete these workloads first, or deploy them without the store"));
+    }
+    if !with_data {
+        return Err(Failure::new(format!("deleting {store} destroys its data")).fix("add --data to confirm"));
+    }
+    Ok(())
+}
+
+/// Whether the mesh stores data of a workload, deleted or not.
+async fn keeps_data(client: &Client, name: &WorkloadName) -> Result<bool, Failure> {
+    let options = options_of(client, name).await?;
+    Ok(options.stores.is_some() && options.drops_stores != Some(true))
+}
+
+/// Submits the deletion of one workload, which may be deleted already except for its data.
+pub async fn delete_one(
+    client: &Client,
+    operator: &SecretKey,
+    name: &WorkloadName,
+    with_data: bool,
+) -> Result<(), Failure> {
+    let status: Status = client.get("/v1/status").await?;
+    let Some(known) = spec_of(client, name).await? else { return Err(no_workload(client, name).await) };
+    if with_data && known.exclusive.is_some() {
+        output::warn(&format!("{name} is exclusive: --data does not delete its data or free its name"));
+    }
+    let spec = WorkloadSpec {
+        // Explicit also for the default namespace: deletions by older versions have none.
+        namespace: if known.deleted { known.namespace.clone() } else { Some(known.namespace()) },
+        // So that `delete APPLICATION --data` finds it later.
+        part_of: known.part_of.map(|part| PartOf { generation: NO_GENERATION, ..part }),
+        // The next deploy of this name uses the same voters.
+        exclusive: known.exclusive,
+        ..WorkloadSpec::deletion(known.generation + 1)
+    };
+    let mut options = WorkloadOptions::default();
+    let before = options_of(client, name).await?;
+    if let Some(uses) = before.uses.filter(|_| !with_data) {
+        provider::no_copy_under_way(name, &uses)?;
+        options.uses = Some(uses.into_kept()).filter(|uses| !uses.is_empty());
+    }
+    options.stores = before.stores;
+    options.across_zones = before.across_zones.filter(|_| !with_data);
+    options.drops_stores = with_data.then_some(true);
+    submit_with(client, operator, status.mesh, name, (&spec, &options)).await
+}
+
+/// Refuses to take a name, and the data kept under it, from another namespace. The node checks this too, but only
+/// when a part is submitted, which may be after other parts of an application have changed.
+pub fn check_namespace(
+    name: &WorkloadName,
+    wanted: &Namespace,
+    known: &WorkloadSpec,
+    options: &WorkloadOptions,
+) -> Result<(), Failure> {
+    let (has_data, holder) =
+        (options.stores.is_some() && options.drops_stores != Some(true), known.namespace());
+    let is_exclusive = known.exclusive.is_some();
+    let is_held = !known.deleted || ((has_data || is_exclusive) && known.namespace.is_some());
+    if !is_held || holder == *wanted {
+        return Ok(());
+    }
+    let what = if known.deleted { "the kept data of a deleted workload" } else { "a workload" };
+    let failure = Failure::new(format!(
+        "cannot deploy {name} in the namespace {wanted}: the name belongs to {what} in the namespace {holder}"
+    ));
+    if is_exclusive {
+        return Err(failure.fix("choose another name: the name of exclusive work is never freed"));
+    }
+    let data = if has_data { " --data" } else { "" };
+    Err(failure.fix(format!("choose another name, or free this one with `orbweave delete {name}{data}`")))
+}

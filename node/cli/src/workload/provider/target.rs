@@ -1,0 +1,125 @@
+//! `keyvalue.sessions=redis://cache.internal`: which store or container is meant, and its new provider.
+
+use orbweave_failure::Failure;
+use orbweave_input::manifest::{ContainerSource, NO_SECRET_NAME, StoreSource, parse_yaml};
+use orbweave_model::uses::{ContainerUse, SharedName, StoreUse, Uses, is_plain_name};
+use serde::de::DeserializeOwned;
+use serde_json::json;
+use std::collections::BTreeMap;
+
+const SHAPE: &str = "write `keyvalue=` and mesh, memory, redis://HOST or nats://HOST/BUCKET; \
+    or `blobstore=` and mesh or https://HOST/BUCKET";
+
+#[derive(Debug, PartialEq)]
+pub enum Target {
+    Store(String, StoreUse),
+    Container(String, ContainerUse),
+}
+
+impl Target {
+    /// An error does not repeat the provider, which may hold a password.
+    pub fn read(text: &str, secret: Option<String>, uses: &Uses) -> Result<Self, Failure> {
+        let unknown = || Failure::new("this is no provider of a store or a container").fix(SHAPE);
+        let (what, provider) = text.split_once('=').ok_or_else(unknown)?;
+        let (kind, name) = what.split_once('.').map_or((what, None), |(kind, name)| (kind, Some(name)));
+        let (scheme, rest) = provider.split_once(':').unwrap_or((provider, ""));
+        // As a manifest says it, whose rules hold.
+        let source = match (kind, scheme.to_ascii_lowercase().trim_end_matches("+sentinel")) {
+            _ if provider.starts_with('{') => provider.to_owned(),
+            (_, word @ ("mesh" | "memory")) if rest.is_empty() => word.to_owned(),
+            (_, "mesh") => json!({ "mesh": rest }).to_string(),
+            ("keyvalue", "redis" | "rediss" | "valkey" | "valkeys") => {
+                json!({ "redis": provider }).to_string()
+            }
+            ("keyvalue", "nats" | "tls") => json!({ "nats": provider }).to_string(),
+            ("blobstore", "http" | "https") => json!({ "s3": provider }).to_string(),
+            _ => return Err(unknown()),
+        };
+        let login = |is_server: bool, named: Option<String>| match secret {
+            Some(secret) if !is_plain_name(&secret) => Err(Failure::new(NO_SECRET_NAME).about("--secret")),
+            Some(_) if !is_server => Err(Failure::new("only a server has a login").fix("leave --secret out")),
+            secret => Ok(secret.or(named)),
+        };
+        match kind {
+            "keyvalue" => {
+                let mut store = parse::<StoreSource>(&source)?.as_agreed();
+                store.secret = login(store.url.is_some() && !store.is_of_mesh(), store.secret)?;
+                let name = one_of(&uses.stores, kind, name)?;
+                not_shared(kind, &name, uses.stores[&name].shared())?;
+                Ok(Self::Store(name, store))
+            }
+            "blobstore" => {
+                let mut container = parse::<ContainerSource>(&source)?.as_agreed();
+                container.secret = login(container.s3.is_some(), container.secret)?;
+                let name = one_of(&uses.containers, kind, name)?;
+                not_shared(kind, &name, uses.containers[&name].shared())?;
+                if container.folder.is_some() && uses.replaced.containers.get(&name) != Some(&container) {
+                    return Err(Failure::new("a folder decides on which nodes a workload runs")
+                        .fix("name it in the manifest, and deploy that"));
+                }
+                Ok(Self::Container(name, container))
+            }
+            _ => Err(unknown()),
+        }
+    }
+}
+
+/// A swap coordinates the replicas of one workload, and other users of a shared store would continue to write.
+fn not_shared(kind: &str, name: &str, shared: Option<SharedName>) -> Result<(), Failure> {
+    let Some(shared) = shared else { return Ok(()) };
+    Err(Failure::new(format!(
+        "{kind}.{name} is {shared}, and the provider of a shared store cannot be swapped"
+    ))
+    .fix("change the manifests that use it, and deploy them"))
+}
+
+fn parse<T: DeserializeOwned>(source: &str) -> Result<T, Failure> {
+    parse_yaml(source)
+        .map_err(|error| Failure::new(error.message.replace("`secret` names", "--secret names")))
+}
+
+/// The one that is named, or the only one, or the default.
+fn one_of<T>(all: &BTreeMap<String, T>, kind: &str, name: Option<&str>) -> Result<String, Failure> {
+    let only = all.keys().next().filter(|_| all.len() == 1);
+    let name = name.or(only.map(String::as_str)).unwrap_or("default");
+    if all.contains_key(name) {
+        return Ok(name.to_owned());
+    }
+    let names: Vec<_> = all.keys().map(|name| format!("`{kind}.{name}=`")).collect();
+    Err(Failure::new(format!("the workload has no {kind}.{name}")).fix(match names.is_empty() {
+        true => format!("name one in `uses.{kind}` of its manifest"),
+        false => format!("write {}", names.join(" or ")),
+    }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_provider_is_read_by_the_rules_of_manifests() {
+        let mut uses = Uses::default();
+        uses.stores.insert("carts".into(), StoreUse::default());
+        let read = |text, secret: Option<&str>| Target::read(text, secret.map(str::to_owned), &uses);
+        for (text, secret, manifest) in [
+            ("keyvalue=mesh", None, "mesh"),
+            ("keyvalue.carts=mesh:8Mi", None, "{ mesh: 8Mi }"),
+            ("keyvalue={ mesh: 8Mi, ttl: 1h }", None, "{ mesh: 8Mi, ttl: 1h }"),
+            ("keyvalue=redis://c/2", Some("login"), "{ redis: \"redis://c/2\", secret: login }"),
+        ] {
+            let store = parse::<StoreSource>(manifest).unwrap().as_agreed();
+            assert_eq!(read(text, secret).unwrap(), Target::Store("carts".into(), store));
+        }
+        for (text, secret, why) in [
+            ("redis://:battery@c", None, "write `keyvalue=`"),
+            ("keyvalue=redis://:battery@c", None, "--secret"),
+            ("keyvalue=redis://c", Some("battery staple"), "no name"),
+            ("keyvalue=mesh", Some("login"), "leave --secret out"),
+            ("keyvalue.cart=mesh", None, "write `keyvalue.carts=`"),
+            ("blobstore=mesh", None, "`uses.blobstore`"),
+        ] {
+            let error = read(text, secret).unwrap_err().to_string();
+            assert!(error.contains(why) && !error.contains("battery"), "{text}: {error}");
+        }
+    }
+}

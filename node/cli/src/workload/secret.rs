@@ -1,0 +1,301 @@
+//! `secret`: values that only the nodes get which may run a workload that names them.
+
+use crate::args::{SecretCommand, SecretRemoveArgs, SecretSetArgs};
+use crate::output::{self, Format, Paint, cell, table};
+use crate::signing;
+use http::StatusCode;
+use orbweave_core::secrets::{SALT_BYTES, Secret, VALUE_BYTES_MAX};
+use orbweave_failure::Failure;
+use orbweave_host::api::secret::{SecretCopies, SecretView, SetSecret};
+use orbweave_host::api::types::Status;
+use orbweave_host::api::{Client, ClientError};
+use orbweave_host::state_dir::{StateDir, random_bytes};
+use orbweave_input::manifest::{self, NO_SECRET_NAME, Uses};
+use orbweave_input::words;
+use orbweave_model::uses::is_plain_name;
+use orbweave_model::{Hash, Hlc, PublicKey, Wall, WorkloadName, wire};
+use orbweave_state::record::{Record, RecordKind};
+use orbweave_trust::SecretKey;
+use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
+use serde::Serialize;
+use std::io::{self, IsTerminal, Read};
+use std::path::Path;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+const ROUTE: &str = "/v1/secrets";
+/// How long `secret set` waits for copies on other nodes.
+const COPY_WAIT: Duration = Duration::from_secs(10);
+const COPY_POLL: Duration = Duration::from_millis(100);
+
+/// A row of `secret ls`.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Listed {
+    #[serde(flatten)]
+    secret: SecretView,
+    copies: Option<u32>,
+    copies_wanted: Option<u32>,
+    nodes: Vec<String>,
+    /// The revoked key because of which workloads do not get the value.
+    revoked: Option<PublicKey>,
+}
+
+/// Does what was said.
+pub async fn run(client: &Client, dir: &StateDir, command: SecretCommand) -> Result<(), Failure> {
+    match command {
+        SecretCommand::Set(args) => set(client, dir, args).await,
+        SecretCommand::Ls(output) => list(client, output.format).await,
+        SecretCommand::Rm(args) => remove(client, dir, args).await,
+    }
+}
+
+/// Refuses a manifest that names a secret which is not set.
+pub async fn check(client: &Client, uses: &Uses) -> Result<(), Failure> {
+    for name in uses.secrets.keys() {
+        if !is_set(client, name).await? {
+            return Err(Failure::new(format!("`uses.secrets` names {name}, which is not set"))
+                .fix(format!("`orbweave secret set {name}` asks for its value")));
+        }
+    }
+    Ok(())
+}
+
+/// Whether a secret of this name has a value.
+pub async fn is_set(client: &Client, name: &str) -> Result<bool, Failure> {
+    Ok(find(client, name).await?.is_some_and(|secret| !secret.deleted))
+}
+
+async fn set(client: &Client, dir: &StateDir, args: SecretSetArgs) -> Result<(), Failure> {
+    let name = &args.name;
+    if !is_plain_name(name) {
+        return Err(Failure::new(NO_SECRET_NAME));
+    }
+    if !args.value.is_empty() {
+        return Err(Failure::new(
+            "a value on the command line stays in the shell's history, and other users see it",
+        )
+        .fix(format!("`orbweave secret set {name}` asks for it, or reads a pipe or --file")));
+    }
+    let operator = signing::operator_key(dir, args.operator_key.as_deref())?;
+    let before = find(client, name).await?;
+    let from = args.file.as_ref().map_or("the value".into(), |path| path.to_string_lossy());
+    let bytes =
+        read(name, args.file.as_deref()).map_err(|e| Failure::new(format!("cannot read {from}: {e}")))?;
+    let salt: [u8; SALT_BYTES] = random_bytes().map_err(Failure::new)?;
+    let salted = [&salt, text_of(&bytes)?.as_bytes()].concat();
+    let record = sign(client, &operator, name, before.as_ref(), Some(Hash::of(&salted))).await?;
+    client.post_bytes(ROUTE, wire::encode(&SetSecret { record, salted }).into()).await?;
+    let users = before.as_ref().map(users).filter(|users| !users.is_empty());
+    let users = users.map(|users| format!("; it goes to {users} without a restart")).unwrap_or_default();
+    let copies = until_copied(client, name).await;
+    let kept = copies.as_ref().map(|c| format!("; {} on {}", count(c.copies), c.nodes.join(", ")));
+    let (version, kept) = (next_version(before.as_ref()), kept.unwrap_or_default());
+    output::say(&format!("Set the secret {name}, version {version}{kept}{users}\n"))?;
+    match copies {
+        Some(copies) if copies.copies < copies.wanted => output::warn(&format!(
+            "only {} of {} copies exist so far; the mesh keeps trying: see `orbweave secret ls`",
+            copies.copies, copies.wanted
+        )),
+        Some(copies) if copies.copies == 1 => {
+            output::note("It is lost if this node is lost. The mesh makes up to 3 copies when nodes join")
+        }
+        _ => {}
+    }
+    Ok(())
+}
+
+fn count(copies: u32) -> String {
+    if copies == 1 { "1 copy".to_owned() } else { format!("{copies} copies") }
+}
+
+/// The copies of every secret. A released node reports none.
+async fn copies(client: &Client) -> Result<Vec<SecretCopies>, Failure> {
+    match client.get("/v1/secrets/copies").await {
+        Err(ClientError::Refused(error)) if error.status == StatusCode::NOT_FOUND => Ok(Vec::new()),
+        copies => Ok(copies?),
+    }
+}
+
+/// Waits for the copies of a new value. None if the node does not report them.
+async fn until_copied(client: &Client, name: &str) -> Option<SecretCopies> {
+    let deadline = Instant::now() + COPY_WAIT;
+    loop {
+        let found = copies(client).await.ok()?.into_iter().find(|copies| copies.name == name)?;
+        if found.copies >= found.wanted || Instant::now() >= deadline {
+            return Some(found);
+        }
+        sleep(COPY_POLL).await;
+    }
+}
+
+async fn remove(client: &Client, dir: &StateDir, args: SecretRemoveArgs) -> Result<(), Failure> {
+    let name = &args.name;
+    let operator = signing::operator_key(dir, args.operator_key.as_deref())?;
+    let has_value = copies(client).await?.iter().any(|copies| copies.name == *name);
+    let Some(known) = find(client, name).await?.filter(|known| !known.deleted || has_value) else {
+        return Err(Failure::new(format!("no secret is called {name}")).fix("see `orbweave secret ls`"));
+    };
+    if !known.used_by.is_empty() && !args.force {
+        return Err(Failure::new(format!("the secret {name} is used by {}", users(&known)))
+            .fix("first take it out of the manifest, or change the login by `orbweave provider set`; or add --force"));
+    }
+    let record = sign(client, &operator, name, Some(&known), None).await?;
+    client.post_bytes("/v1/records", record.into()).await?;
+    output::say(&format!("Deleted the secret {name}\n"))
+}
+
+async fn list(client: &Client, format: Format) -> Result<(), Failure> {
+    let (known, copies) = (client.get::<Vec<SecretView>>(ROUTE).await?, copies(client).await?);
+    let mut secrets = Vec::new();
+    for secret in known {
+        let (name, copies) = (&secret.name, copies.iter().find(|copies| copies.name == secret.name));
+        let revoked = copies.and_then(|copies| copies.revoked);
+        if let Some(key) = revoked {
+            output::warn(&format!(
+                "workloads do not get the secret {name} because the key {} was revoked: `orbweave secret set {name}` \
+                 replaces it, and `orbweave revoke {key} --resign` restores it",
+                key.short()
+            ));
+        } else if secret.deleted {
+            if !secret.used_by.is_empty() {
+                output::warn(&format!("the secret {name} is deleted, and still named by {}", users(&secret)));
+            }
+            continue;
+        }
+        secrets.push(Listed {
+            copies: copies.map(|copies| copies.copies),
+            copies_wanted: copies.map(|copies| copies.wanted),
+            nodes: copies.map(|copies| copies.nodes.clone()).unwrap_or_default(),
+            revoked,
+            secret: SecretView { deleted: false, ..secret },
+        });
+    }
+    let row = |listed: &Listed| {
+        let secret = &listed.secret;
+        let copies = match listed.copies.zip(listed.copies_wanted) {
+            Some((copies, wanted)) if copies < wanted => {
+                cell(format!("{copies} of {wanted}"), Some(Paint::Yellow))
+            }
+            Some((copies, _)) => cell(copies.to_string(), None),
+            None => cell("-", None),
+        };
+        let here = match (listed.revoked, secret.here) {
+            (Some(_), _) => "withheld",
+            (None, true) => "yes",
+            (None, false) => "no",
+        };
+        vec![
+            cell(&secret.name, None),
+            cell(secret.version.to_string(), None),
+            cell(words::age(output::now_ms().saturating_sub(secret.changed_ms)), None),
+            cell(&secret.set_on, None),
+            cell(here, None),
+            copies,
+            cell(users(secret), None),
+        ]
+    };
+    match format {
+        Format::Json => output::say_json(&secrets),
+        Format::Text if secrets.is_empty() => {
+            output::note("There are no secrets: `orbweave secret set NAME` makes one");
+            Ok(())
+        }
+        Format::Text => {
+            let header = ["NAME", "VERSION", "AGE", "SET ON", "ON THIS NODE", "COPIES", "USED BY"];
+            output::say(&table(&header, secrets.iter().map(row).collect()))
+        }
+    }
+}
+
+async fn find(client: &Client, name: &str) -> Result<Option<SecretView>, Failure> {
+    Ok(client.get::<Vec<SecretView>>(ROUTE).await?.into_iter().find(|secret| secret.name == name))
+}
+
+async fn sign(
+    client: &Client,
+    operator: &SecretKey,
+    name: &str,
+    before: Option<&SecretView>,
+    hash: Option<Hash>,
+) -> Result<Vec<u8>, Failure> {
+    let status: Status = client.get("/v1/status").await?;
+    let zone = status.settings.map(|settings| settings.zone).unwrap_or_default();
+    let body = Secret { version: next_version(before), hash, origin: status.node, zone }.encode();
+    // After the one that it replaces, also where this machine's clock is behind.
+    let wall = Wall(output::now_ms().max(before.map_or(0, |secret| secret.changed_ms + 1)));
+    Ok(Record::sign(operator, status.mesh, RecordKind::SECRET, name, Hlc { wall, count: 0 }, body))
+}
+
+fn next_version(before: Option<&SecretView>) -> u64 {
+    before.map_or(0, |secret| secret.version).saturating_add(1)
+}
+
+fn users(secret: &SecretView) -> String {
+    secret.used_by.iter().map(WorkloadName::as_str).collect::<Vec<_>>().join(", ")
+}
+
+fn read(name: &str, file: Option<&Path>) -> io::Result<Vec<u8>> {
+    let source: Box<dyn Read> = match file.filter(|path| *path != "-") {
+        Some(path) => Box::new(std::fs::File::open(path)?),
+        None if io::stdin().is_terminal() => return prompt(name),
+        None => Box::new(io::stdin()),
+    };
+    let mut bytes = Vec::new();
+    source.take(VALUE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)?;
+    Ok(bytes)
+}
+
+/// One line, without an echo.
+fn prompt(name: &str) -> io::Result<Vec<u8>> {
+    let (stdin, mut line) = (io::stdin(), String::new());
+    let usual = tcgetattr(&stdin)?;
+    let mut quiet = usual.clone();
+    quiet.local_modes = (usual.local_modes - LocalModes::ECHO) | LocalModes::ECHONL;
+    tcsetattr(&stdin, OptionalActions::Now, &quiet)?;
+    eprint!("Value of {name} (one line; for more use --file): ");
+    let read = stdin.read_line(&mut line);
+    // Further lines that were pasted must not reach the shell.
+    tcsetattr(&stdin, OptionalActions::Flush, &usual)?;
+    read.map(|_| line.into_bytes())
+}
+
+/// The text in any form of Unicode. A single line loses the line end that `echo` and editors add.
+fn text_of(bytes: &[u8]) -> Result<String, Failure> {
+    let too_long = || Failure::new(format!("a secret has at most {}", words::bytes(VALUE_BYTES_MAX as u64)));
+    if bytes.len() > VALUE_BYTES_MAX {
+        return Err(too_long());
+    }
+    let text = match str::from_utf8(bytes).ok().filter(|text| !text.contains('\0')) {
+        Some(text) => text.trim_start_matches('\u{feff}').to_owned(),
+        // Its error would quote the value.
+        None => manifest::decode(bytes).map_err(|_| {
+            Failure::new("the value is no text in UTF-8 or UTF-16")
+                .fix("save it as UTF-8, or encode it: `base64 -w0 FILE | orbweave secret set NAME`")
+        })?,
+    };
+    match text.trim_end_matches(['\r', '\n']) {
+        _ if text.len() > VALUE_BYTES_MAX => Err(too_long()),
+        "" => Err(Failure::new("the value is empty").fix("give it on standard input, or with --file")),
+        line if !line.contains('\n') => Ok(line.to_owned()),
+        _ => Ok(text),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_value_is_read_as_shells_and_editors_write_it() {
+        for saved in [&b" ab"[..], b" ab\n", b"\xef\xbb\xbf ab\r\n", b"\xff\xfe \0a\0b\0\r\0\n\0"] {
+            assert_eq!(text_of(saved).unwrap(), " ab");
+        }
+        assert_eq!(text_of(b"a\r\nb\n").unwrap(), "a\r\nb\n");
+        for (bytes, why) in [(&b"\n"[..], "empty"), (b"battery\xe9", "base64"), (&[b'a'; 40_000], "at most")]
+        {
+            let error = text_of(bytes).unwrap_err().to_string();
+            assert!(error.contains(why) && !error.contains("battery"), "{error}");
+        }
+    }
+}

@@ -1,0 +1,78 @@
+//! What the demo deploys, as a user would write it.
+
+use super::desk::DESK;
+use crate::error::DemoError;
+use std::path::{Path, PathBuf};
+
+macro_rules! component {
+    ($name:literal) => {
+        ($name, include_bytes!(concat!(env!("CARGO_MANIFEST_DIR"), "/../../components/dist/", $name)))
+    };
+}
+
+const COMPONENTS: [(&str, &[u8]); 3] =
+    [component!("sea-alert.wasm"), component!("publish-request.wasm"), component!("print-message.wasm")];
+
+/// The services: the component, and what a manifest says of it.
+const SERVICES: [(&str, &str, &str); 4] = [
+    (
+        "ships-on-board",
+        "sea-alert.wasm",
+        "replicas: each-node
+  env: { ALERTS: alerts.on-board }
+  placement: { requires: [tier=satellite] }
+  route: { host: ships-on-board.mesh }
+  messages: { publish: [alerts.on-board] }",
+    ),
+    (
+        "bent-pipe",
+        "publish-request.wasm",
+        "replicas: each-node
+  placement: { requires: [tier=satellite] }
+  route: { host: bent-pipe.mesh }
+  messages: { publish: [photos.*] }",
+    ),
+    (
+        "ships-on-land",
+        "sea-alert.wasm",
+        "replicas: 2
+  env: { ALERTS: alerts.on-land }
+  placement: { requires: [tier=edge], spread: [{ over: node }] }
+  messages: { publish: [alerts.on-land], subscribe: [photos.*] }",
+    ),
+    (
+        DESK,
+        "print-message.wasm",
+        "replicas: 2
+  placement: { requires: [tier=cloud], spread: [{ over: node }] }
+  messages: { subscribe: [alerts.*] }",
+    ),
+];
+
+/// The names of all services.
+pub fn services() -> impl Iterator<Item = &'static str> {
+    SERVICES.iter().map(|(name, ..)| *name)
+}
+
+/// Writes components and manifests into a directory; gives the manifests.
+pub fn write(root: &Path) -> Result<Vec<PathBuf>, DemoError> {
+    for (name, bytes) in COMPONENTS {
+        put(root, name, bytes)?;
+    }
+    let manifest = |(name, component, spec): &(&str, &str, &str)| {
+        let text = format!(
+            "apiVersion: orbweave.dev/v1alpha1\nkind: Service\nmetadata: {{ name: {name} }}\nspec:\n  \
+             component: {component}\n  version: 0.1.0\n  {spec}\n"
+        );
+        put(root, &format!("{name}.yaml"), text.as_bytes())
+    };
+    SERVICES.iter().map(manifest).collect()
+}
+
+/// Writes a file at once, so that whoever reads it sees all of it.
+pub fn put(root: &Path, name: &str, bytes: &[u8]) -> Result<PathBuf, DemoError> {
+    let (path, draft) = (root.join(name), root.join(format!("{name}.draft")));
+    let written = std::fs::write(&draft, bytes).and_then(|()| std::fs::rename(&draft, &path));
+    written.map_err(DemoError::io(format!("write {}", path.display())))?;
+    Ok(path)
+}

@@ -1,0 +1,271 @@
+//! References to images in registries, as in `registry.example/team/app:1.2`.
+
+use std::fmt;
+use std::net::IpAddr;
+use std::str::FromStr;
+
+/// The name of a repository, by the distribution specification.
+const REPOSITORY_BYTES_MAX: usize = 255;
+/// A tag, by the same.
+const TAG_BYTES_MAX: usize = 128;
+/// A host name with its port.
+const REGISTRY_BYTES_MAX: usize = 262;
+/// Hexadecimal digits of a SHA-256 digest.
+const DIGEST_DIGITS: usize = 64;
+
+/// The registry that is meant where none is named.
+const DOCKER_HUB: &str = "docker.io";
+/// Other names of the same.
+const DOCKER_HUB_ALIASES: &[&str] = &["index.docker.io", "registry-1.docker.io", "registry.hub.docker.com"];
+/// How some tools begin a reference. With it no part can be taken for a path.
+pub const IMAGE_SCHEME: &str = "oci://";
+/// The tag that is meant where neither tag nor digest is given.
+const DEFAULT_TAG: &str = "latest";
+
+/// An image in a registry.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Reference {
+    /// The registry's host, with its port if one was given.
+    pub registry: String,
+    /// The name within the registry: `team/app`.
+    pub repository: String,
+    /// The tag; with a digest it is for people only.
+    pub tag: Option<String>,
+    /// `sha256:` and 64 hexadecimal digits.
+    pub digest: Option<String>,
+}
+
+impl Reference {
+    /// What the registry is asked for: the digest, or else the tag.
+    pub fn version(&self) -> &str {
+        self.digest.as_deref().or(self.tag.as_deref()).unwrap_or(DEFAULT_TAG)
+    }
+
+    /// The same image by its digest, for people to copy.
+    pub fn at(&self, digest: &str) -> Self {
+        Self { tag: None, digest: Some(digest.to_owned()), ..self.clone() }
+    }
+
+    /// The last part of the name: `app`.
+    pub fn name(&self) -> &str {
+        self.repository.rsplit('/').next().unwrap_or(&self.repository)
+    }
+
+    /// Whether the registry is on this machine, by a name or an address that cannot mean another.
+    pub fn is_on_loopback(&self) -> bool {
+        let host = host_of(&self.registry);
+        let is_local = host.eq_ignore_ascii_case("localhost") || host.to_lowercase().ends_with(".localhost");
+        is_local || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
+    }
+
+    /// The host that answers for the registry.
+    pub fn endpoint(&self) -> &str {
+        if self.registry == DOCKER_HUB { "registry-1.docker.io" } else { &self.registry }
+    }
+
+    /// Under what Docker's configuration knows the registry.
+    pub fn credentials_key(&self) -> &str {
+        if self.registry == DOCKER_HUB { "https://index.docker.io/v1/" } else { &self.registry }
+    }
+}
+
+impl fmt::Display for Reference {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{}", self.registry, self.repository)?;
+        self.tag.iter().try_for_each(|tag| write!(f, ":{tag}"))?;
+        self.digest.iter().try_for_each(|digest| write!(f, "@{digest}"))
+    }
+}
+
+/// Why a text is no reference.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum ReferenceError {
+    /// It begins with no registry: maybe it is a path.
+    #[error("names no registry: write REGISTRY/NAME:TAG, as in registry.example/team/app:1.2")]
+    NoRegistry,
+    /// It names a registry, and something is wrong behind that.
+    #[error("{0}")]
+    Malformed(String),
+}
+
+impl FromStr for Reference {
+    type Err = ReferenceError;
+
+    fn from_str(text: &str) -> Result<Self, ReferenceError> {
+        let text = text.strip_prefix(IMAGE_SCHEME).unwrap_or(text);
+        if let Some((scheme @ ("http" | "https" | "docker"), _)) = text.split_once("://") {
+            return Err(ReferenceError::Malformed(format!("begins with {scheme}://: leave that out")));
+        }
+        let (registry, rest) = match text.split_once('/') {
+            Some((first, rest)) if is_registry(first) => (canonical(first), rest),
+            // A tag or a digest, and no host: Docker Hub is meant, where names have two parts.
+            Some((_, rest)) if rest.contains([':', '@']) && !text.starts_with(['.', '/', '~']) => {
+                (DOCKER_HUB.to_owned(), text)
+            }
+            _ => return Err(ReferenceError::NoRegistry),
+        };
+        let malformed = |why: String| Err(ReferenceError::Malformed(why));
+        let (rest, digest) = match rest.split_once('@') {
+            Some((rest, digest)) => (rest, Some(digest.to_owned())),
+            None => (rest, None),
+        };
+        if let Some(digest) = digest.as_deref().filter(|digest| !is_digest(digest)) {
+            return malformed(format!(
+                "has the digest {:?}: write sha256: and {DIGEST_DIGITS} hexadecimal digits in small letters",
+                shown(digest)
+            ));
+        }
+        let (name, tag) = match rest.split_once(':') {
+            Some((name, tag)) => (name, Some(tag.to_owned())),
+            None => (rest, None),
+        };
+        if let Some(tag) = tag.as_deref().filter(|tag| !is_tag(tag)) {
+            return malformed(format!(
+                "has the tag {:?}: 1 to {TAG_BYTES_MAX} letters, digits, '_', '.' and '-' are allowed",
+                shown(tag)
+            ));
+        }
+        if !is_repository(name) {
+            return malformed(format!(
+                "has the name {:?}: small letters and digits are allowed, with '.', '_', '-' and '/' between them",
+                shown(name)
+            ));
+        }
+        let name = if registry == DOCKER_HUB && !name.contains('/') {
+            format!("library/{name}")
+        } else {
+            name.to_owned()
+        };
+        let tag = if tag.is_none() && digest.is_none() { Some(DEFAULT_TAG.to_owned()) } else { tag };
+        Ok(Self { registry, repository: name, tag, digest })
+    }
+}
+
+/// Whether the first part of a reference names a registry: it has a dot or a port, or is `localhost`.
+fn is_registry(text: &str) -> bool {
+    let host = host_of(text);
+    let port = &text[host_end(text)..];
+    let is_port = port.strip_prefix(':').is_some_and(|port| port.parse::<u16>().is_ok());
+    let is_address = text.starts_with('[') && host.parse::<IpAddr>().is_ok();
+    let is_name = !host.is_empty()
+        && host.bytes().all(|b| b.is_ascii_alphanumeric() || b"-.".contains(&b))
+        && host.split('.').all(|label| !label.is_empty() && !label.starts_with('-') && !label.ends_with('-'));
+    text.len() <= REGISTRY_BYTES_MAX
+        && (is_address || is_name)
+        && (port.is_empty() || is_port)
+        && (is_address || is_port || host.contains('.') || host == "localhost")
+}
+
+/// Where the host of `host:port` or `[address]:port` ends.
+fn host_end(registry: &str) -> usize {
+    match registry.strip_prefix('[').and_then(|rest| rest.find(']')) {
+        Some(length) => length + 2,
+        None => registry.find(':').unwrap_or(registry.len()),
+    }
+}
+
+fn host_of(registry: &str) -> &str {
+    let host = &registry[..host_end(registry)];
+    host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host)
+}
+
+fn canonical(registry: &str) -> String {
+    let registry = registry.to_lowercase();
+    if DOCKER_HUB_ALIASES.contains(&registry.as_str()) { DOCKER_HUB.to_owned() } else { registry }
+}
+
+pub(crate) fn is_digest(text: &str) -> bool {
+    let is_hex = |b: u8| b.is_ascii_digit() || (b'a'..=b'f').contains(&b);
+    text.strip_prefix("sha256:").is_some_and(|hex| hex.len() == DIGEST_DIGITS && hex.bytes().all(is_hex))
+}
+
+fn is_tag(text: &str) -> bool {
+    let is_word = |b: u8| b.is_ascii_alphanumeric() || b == b'_';
+    text.len() <= TAG_BYTES_MAX
+        && text.bytes().next().is_some_and(is_word)
+        && text.bytes().all(|b| is_word(b) || b".-".contains(&b))
+}
+
+fn is_repository(text: &str) -> bool {
+    let is_plain = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit();
+    let is_part = |part: &str| {
+        part.bytes().next().is_some_and(is_plain)
+            && part.bytes().next_back().is_some_and(is_plain)
+            && part.bytes().all(|b| is_plain(b) || b"._-".contains(&b))
+    };
+    text.len() <= REPOSITORY_BYTES_MAX && text.split('/').all(is_part)
+}
+
+fn shown(text: &str) -> String {
+    text.chars().take(80).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const DIGEST: &str = "sha256:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
+
+    fn parse(text: &str) -> Reference {
+        text.parse().unwrap_or_else(|e| panic!("{text}: {e}"))
+    }
+
+    #[test]
+    fn each_way_to_write_a_reference_means_one_image() {
+        let at = format!("ghcr.io/team/app:1@{DIGEST}");
+        for (text, whole, version) in [
+            ("registry.example/team/app:1.2", "registry.example/team/app:1.2", "1.2"),
+            ("localhost:5000/app", "localhost:5000/app:latest", "latest"),
+            ("localhost/app:1", "localhost/app:1", "1"),
+            ("[::1]:5000/app:1", "[::1]:5000/app:1", "1"),
+            ("oci://GHCR.io/team/app:RC1", "ghcr.io/team/app:RC1", "RC1"),
+            ("team/app:1", "docker.io/team/app:1", "1"),
+            ("index.docker.io/app:1", "docker.io/library/app:1", "1"),
+            (&at, &at, DIGEST),
+        ] {
+            let reference = parse(text);
+            assert_eq!((reference.to_string().as_str(), reference.version()), (whole, version), "{text}");
+            assert_eq!(parse(whole), reference);
+        }
+    }
+
+    #[test]
+    fn what_names_no_registry_is_no_reference() {
+        for text in ["main.wasm", "dist/main.wasm", "team/app", "app:1", "../a/b:1", "/a/b:1", "", "a b/c"] {
+            assert_eq!(text.parse::<Reference>(), Err(ReferenceError::NoRegistry), "{text}");
+        }
+    }
+
+    #[test]
+    fn what_is_wrong_behind_the_registry_is_named() {
+        for (text, what) in [
+            ("ghcr.io/Team/app:1", "has the name \"Team/app\""),
+            ("ghcr.io/team/app:", "has the tag \"\""),
+            ("ghcr.io/team/app:a b", "has the tag \"a b\""),
+            ("ghcr.io/team/app@sha256:12", "has the digest \"sha256:12\""),
+            ("http://127.0.0.1:5000/team/app:2", "begins with http://: leave that out"),
+            ("https://ghcr.io/team/app", "begins with https://: leave that out"),
+            ("docker://ghcr.io/team/app:1", "begins with docker://: leave that out"),
+            ("ghcr.io/", "has the name \"\""),
+            ("ghcr.io/a//b", "has the name \"a//b\""),
+        ] {
+            let said = text.parse::<Reference>().unwrap_err().to_string();
+            assert!(said.contains(what), "{text}: {said}");
+        }
+    }
+
+    #[test]
+    fn only_what_cannot_mean_another_machine_is_on_loopback() {
+        for (text, is_local) in [
+            ("localhost:5000/a", true),
+            ("a.localhost/b", true),
+            ("127.0.0.2:80/a", true),
+            ("[::1]:80/a", true),
+            ("localhost.example/a", false),
+            ("10.0.0.1:5000/a", false),
+            ("127.0.0.1.example/a", false),
+        ] {
+            assert_eq!(parse(text).is_on_loopback(), is_local, "{text}");
+        }
+    }
+}

@@ -1,0 +1,95 @@
+//! `wasi:keyvalue@0.2.0-draft`.
+
+use super::{Answer, Bucket, Error};
+use crate::instance::state::State;
+use generated::wasi::keyvalue::{atomics, batch, store};
+use wasmtime::Result;
+use wasmtime::component::{HasSelf, Linker, Resource};
+
+mod generated {
+    wasmtime::component::bindgen!({
+        path: "../../wit/deps/keyvalue.wit",
+        world: "wasi:keyvalue/imports",
+        imports: { default: async | trappable },
+        with: { "wasi:keyvalue/store.bucket": crate::host::keyvalue::Bucket },
+        trappable_error_type: { "wasi:keyvalue/store.error" => crate::host::keyvalue::Error },
+    });
+}
+
+pub(super) fn add_to_linker(linker: &mut Linker<State>) -> Result<()> {
+    store::add_to_linker::<State, HasSelf<State>>(linker, |state| state)?;
+    atomics::add_to_linker::<State, HasSelf<State>>(linker, |state| state)?;
+    batch::add_to_linker::<State, HasSelf<State>>(linker, |state| state)
+}
+
+impl store::Host for State {
+    async fn open(&mut self, identifier: String) -> Answer<Resource<Bucket>> {
+        self.open_store(&identifier)
+    }
+
+    fn convert_error(&mut self, error: Error) -> Result<store::Error> {
+        Ok(match error {
+            Error::NoSuchStore => store::Error::NoSuchStore,
+            Error::Other(why) => store::Error::Other(why),
+        })
+    }
+}
+
+impl store::HostBucket for State {
+    async fn get(&mut self, bucket: Resource<Bucket>, key: String) -> Answer<Option<Vec<u8>>> {
+        self.value_of(&bucket, key).await
+    }
+
+    async fn set(&mut self, bucket: Resource<Bucket>, key: String, value: Vec<u8>) -> Answer<()> {
+        self.change(&bucket, [(key, Some(value))]).await
+    }
+
+    async fn delete(&mut self, bucket: Resource<Bucket>, key: String) -> Answer<()> {
+        self.change(&bucket, [(key, None)]).await
+    }
+
+    async fn exists(&mut self, bucket: Resource<Bucket>, key: String) -> Answer<bool> {
+        Ok(self.value_of(&bucket, key).await?.is_some())
+    }
+
+    async fn list_keys(
+        &mut self,
+        bucket: Resource<Bucket>,
+        cursor: Option<u64>,
+    ) -> Answer<store::KeyResponse> {
+        let (keys, cursor) = self.keys_of(&bucket, cursor).await?;
+        Ok(store::KeyResponse { keys, cursor })
+    }
+
+    async fn drop(&mut self, bucket: Resource<Bucket>) -> Result<()> {
+        self.resources().delete(bucket)?;
+        Ok(())
+    }
+}
+
+impl atomics::Host for State {
+    async fn increment(&mut self, bucket: Resource<Bucket>, key: String, delta: u64) -> Answer<u64> {
+        let (store, within) = self.store_of(&bucket)?;
+        let delta = i64::try_from(delta).map_err(|_| format!("{delta} is more than can be added at once"))?;
+        let sum = store.add(key, delta, within).await?;
+        Ok(u64::try_from(sum).map_err(|_| format!("the number is {sum}, which this interface cannot say"))?)
+    }
+}
+
+impl batch::Host for State {
+    async fn get_many(
+        &mut self,
+        bucket: Resource<Bucket>,
+        keys: Vec<String>,
+    ) -> Answer<Vec<Option<(String, Vec<u8>)>>> {
+        self.values_of(&bucket, keys).await
+    }
+
+    async fn set_many(&mut self, bucket: Resource<Bucket>, entries: Vec<(String, Vec<u8>)>) -> Answer<()> {
+        self.change(&bucket, entries.into_iter().map(|(key, value)| (key, Some(value)))).await
+    }
+
+    async fn delete_many(&mut self, bucket: Resource<Bucket>, keys: Vec<String>) -> Answer<()> {
+        self.change(&bucket, keys.into_iter().map(|key| (key, None))).await
+    }
+}

@@ -1,0 +1,69 @@
+//! What a component may import. What is not here, it cannot name.
+
+use super::bindings::HostBindings;
+use super::{blobstore, config, filesystem, keyvalue, logging, messaging, response_body, sockets};
+use crate::component::imports::{Lacking, UnmetImport};
+use crate::component::outline::Import;
+use crate::instance::state::State;
+use crate::limit;
+use wasmtime::component::Linker;
+use wasmtime::{Engine, Result};
+use wasmtime_wasi::{p2, p3};
+use wasmtime_wasi_http::p2::bindings::http;
+use wasmtime_wasi_http::{WasiHttp, WasiHttpView};
+
+/// The linker that holds exactly what [`crate::component::imports`] names, for each component what it was granted. WASI 0.3
+/// needs an engine with concurrent tasks.
+pub(crate) fn linker(engine: &Engine, concurrent: bool) -> Result<Linker<State>> {
+    let mut linker = Linker::<State>::new(engine);
+    let l = &mut linker;
+    // Functions that are still marked unstable are there too: whoever was built with them needs them.
+    let mut unstable = p2::bindings::LinkOptions::default();
+    unstable.network_error_code(true);
+    p2::add_to_linker_with_options_async(l, &unstable)?;
+    let mut unstable = http::types::LinkOptions::default();
+    unstable.informational_outbound_responses(true);
+    http::types::add_to_linker::<_, WasiHttp>(l, &unstable, State::http)?;
+    http::outgoing_handler::add_to_linker::<_, WasiHttp>(l, State::http)?;
+    if concurrent {
+        p3::add_to_linker(l)?;
+        wasmtime_wasi_http::p3::add_to_linker(l)?;
+    }
+    response_body::add_to_linker(l)?;
+    sockets::count(l, concurrent)?;
+    filesystem::add_to_linker(l, concurrent)?;
+    config::add_to_linker(l)?;
+    logging::add_to_linker(l)?;
+    keyvalue::add_to_linker(l)?;
+    blobstore::add_to_linker(l)?;
+    messaging::add_to_linker(l, concurrent)?;
+    Ok(linker)
+}
+
+/// Whether a provider answers it.
+fn is_provided(lacks: &Lacking, bindings: &HostBindings<'_>) -> bool {
+    match lacks {
+        Lacking::Topics => bindings.messaging.is_some(),
+        Lacking::Config => bindings.providers.config.is_some(),
+        Lacking::Data => bindings.providers.stores.is_some(),
+        Lacking::Containers => bindings.providers.containers.is_some(),
+        _ => false,
+    }
+}
+
+/// Each import that is neither granted nor linked, with what is to be done.
+pub(crate) fn missing(imports: &[Import], bindings: &HostBindings<'_>) -> Vec<String> {
+    let linked = || bindings.links.iter().map(|link| link.import.as_str());
+    let unmet = imports.iter().filter_map(UnmetImport::of);
+    let mut missing: Vec<_> = unmet
+        .filter(|import| !is_provided(&import.lacks, bindings))
+        .filter(|import| !import.is_answered(linked(), bindings.data.is_some()))
+        .map(|import| import.to_string())
+        .collect();
+    let more = missing.len().saturating_sub(limit::MISSING_IMPORTS_NAMED);
+    if more > 0 {
+        missing.truncate(limit::MISSING_IMPORTS_NAMED);
+        missing.push(format!("{more} more"));
+    }
+    missing
+}

@@ -1,0 +1,60 @@
+//! `wasi:logging`: to the service's log, or to the standard error of a program.
+
+use crate::component::interfaces::logging::{INTERFACE, VERSION};
+use crate::instance::state::State;
+use crate::stdio::log::{GuestOutput, LogStream};
+use bytes::Bytes;
+use wasmtime::Result;
+use wasmtime::component::{ComponentType, Lift, Linker};
+use wasmtime_wasi::cli::StdoutStream;
+
+#[derive(ComponentType, Lift, Clone, Copy)]
+#[component(enum)]
+#[repr(u8)]
+#[expect(dead_code, reason = "guests make them")]
+enum Level {
+    #[component(name = "trace")]
+    Trace,
+    #[component(name = "debug")]
+    Debug,
+    #[component(name = "info")]
+    Info,
+    #[component(name = "warn")]
+    Warn,
+    #[component(name = "error")]
+    Error,
+    #[component(name = "critical")]
+    Critical,
+}
+
+impl Level {
+    fn text(self) -> &'static str {
+        match self {
+            Self::Trace => "TRACE",
+            Self::Debug => "DEBUG",
+            Self::Info => "INFO",
+            Self::Warn => "WARN",
+            Self::Error => "ERROR",
+            Self::Critical => "CRITICAL",
+        }
+    }
+}
+
+/// Links the interface, which every component may import.
+pub(crate) fn add_to_linker(linker: &mut Linker<State>) -> Result<()> {
+    let mut logging = linker.instance(&format!("{INTERFACE}@{VERSION}"))?;
+    logging.func_wrap("log", |store, (level, context, message): (Level, String, String)| {
+        let of = if context.is_empty() { String::new() } else { format!("{context}: ") };
+        write(store.data(), format!("{} {of}{message}\n", level.text()).into());
+        Ok(())
+    })
+}
+
+fn write(state: &State, line: Bytes) {
+    let mut output = match state.program_errors() {
+        Some(output) => output.p2_stream(),
+        None => GuestOutput::new(LogStream::Stderr, &state.service().logs).p2_stream(),
+    };
+    // A program whose output is full is ended for that.
+    let _ = output.write(line);
+}

@@ -1,0 +1,62 @@
+//! Where a node enters a component, in the version of WASI that it was built for: its handler of
+//! HTTP requests and its program.
+
+use crate::component::exports::{Table, Wasi};
+use crate::instance::state::State;
+use wasmtime::component::InstancePre;
+use wasmtime::{Result, Store};
+use wasmtime_wasi::{p2, p3};
+use wasmtime_wasi_http::p2::bindings::ProxyPre;
+use wasmtime_wasi_http::p3::bindings::ServicePre;
+
+/// A component that answers HTTP requests.
+#[derive(Clone)]
+pub(crate) enum Handler {
+    /// By `wasi:http/incoming-handler@0.2`.
+    P2(ProxyPre<State>),
+    /// By `wasi:http/handler@0.3`.
+    P3(ServicePre<State>),
+}
+
+/// A component that runs to its end.
+#[derive(Clone)]
+pub(crate) enum Command {
+    /// By `wasi:cli/run@0.2`.
+    P2(p2::bindings::CommandPre<State>),
+    /// By `wasi:cli/run@0.3`.
+    P3(p3::bindings::CommandPre<State>),
+}
+
+impl Handler {
+    pub(crate) fn of(pre: &InstancePre<State>, table: &Table) -> Result<Option<Self>> {
+        Ok(Some(match table.http {
+            None => return Ok(None),
+            Some(Wasi::P2) => Self::P2(ProxyPre::new(pre.clone())?),
+            Some(Wasi::P3) => Self::P3(ServicePre::new(pre.clone())?),
+        }))
+    }
+}
+
+impl Command {
+    pub(crate) fn of(pre: &InstancePre<State>, table: &Table) -> Result<Option<Self>> {
+        Ok(Some(match table.program {
+            None => return Ok(None),
+            Some(Wasi::P2) => Self::P2(p2::bindings::CommandPre::new(pre.clone())?),
+            Some(Wasi::P3) => Self::P3(p3::bindings::CommandPre::new(pre.clone())?),
+        }))
+    }
+
+    /// Runs the program in a fresh instance.
+    pub(crate) async fn run(&self, store: &mut Store<State>) -> Result<std::result::Result<(), ()>> {
+        match self {
+            Self::P2(command) => {
+                let instance = command.instantiate_async(&mut *store).await?;
+                instance.wasi_cli_run().call_run(store).await
+            }
+            Self::P3(command) => {
+                let instance = command.instantiate_async(&mut *store).await?;
+                store.run_concurrent(async |store| instance.wasi_cli_run().call_run(store).await).await?
+            }
+        }
+    }
+}
