@@ -11,6 +11,7 @@
 //! assert!(selector.matches(&labels));
 //! ```
 
+mod backoff;
 mod bucket_url;
 mod id;
 mod ip_range;
@@ -29,6 +30,8 @@ pub mod uses;
 pub mod wire;
 mod word;
 
+#[doc(hidden)]
+pub use backoff::Backoff;
 pub use bucket_url::BucketUrl;
 pub use id::{
     Hash, IdError, InstanceId, MeshId, Namespace, NodeId, PublicKey, Signature, UploadId, WorkloadName,

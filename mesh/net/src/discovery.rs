@@ -24,8 +24,8 @@ use libp2p::multiaddr::Multiaddr;
 use libp2p::swarm::dial_opts::DialOpts;
 use libp2p::swarm::{Swarm, SwarmEvent};
 use libp2p::{PeerId, identify, mdns};
-use orbweave_model::NodeId;
 use orbweave_model::limit::ADDRESSES_MAX;
+use orbweave_model::{Backoff, NodeId};
 use routing::RoutingEvent;
 use std::collections::BTreeMap;
 use std::io;
@@ -44,11 +44,9 @@ const TICK: Duration = Duration::from_secs(1);
 /// Whoever was dialled leaves the first try to the dialler.
 const ACCEPTOR_DIALS_AFTER: Duration = Duration::from_secs(10);
 /// Between two dials of one peer, doubled each time.
-const REDIAL_FIRST: Duration = Duration::from_secs(1);
-const REDIAL_MAX: Duration = Duration::from_secs(300);
+const REDIAL: Backoff = Backoff { first: Duration::from_secs(1), longest: Duration::from_secs(300) };
 /// Between two walks through the routing tables, doubled each time.
-const WALK_FIRST: Duration = Duration::from_secs(5);
-const WALK_MAX: Duration = Duration::from_secs(300);
+const WALK: Backoff = Backoff { first: Duration::from_secs(5), longest: Duration::from_secs(300) };
 
 enum Command {
     Admit { link: Arc<Link>, takes_pushes: bool },
@@ -148,8 +146,8 @@ impl Discovery {
             stop,
             wanted: BTreeMap::new(),
             found: BTreeMap::new(),
-            walk_next: Instant::now() + WALK_FIRST,
-            walk_pause: WALK_FIRST,
+            walk_next: Instant::now() + WALK.first,
+            walk_pause: WALK.first,
         })
     }
 
@@ -189,16 +187,16 @@ impl Discovery {
                 let wait = if dial { Duration::ZERO } else { ACCEPTOR_DIALS_AFTER };
                 let next = Instant::now() + wait;
                 let push_link = takes_pushes.then_some(link);
-                self.wanted.insert(node, Wanted { peer, address, push_link, pause: REDIAL_FIRST, next });
+                self.wanted.insert(node, Wanted { peer, address, push_link, pause: REDIAL.first, next });
                 // A new neighbour knows others: ask soon, and then ever more rarely.
-                self.walk_pause = WALK_FIRST;
-                self.walk_next = self.walk_next.min(Instant::now() + WALK_FIRST);
+                self.walk_pause = WALK.first;
+                self.walk_next = self.walk_next.min(Instant::now() + WALK.first);
                 self.dial_wanted();
             }
             Command::Reconnect { node, address } => {
                 if let Some(wanted) = self.wanted.get_mut(&node) {
-                    (wanted.address, wanted.pause) = (address, REDIAL_FIRST);
-                    wanted.next = Instant::now() + REDIAL_FIRST;
+                    (wanted.address, wanted.pause) = (address, REDIAL.first);
+                    wanted.next = Instant::now() + REDIAL.first;
                     // An error says that it was not connected.
                     let _ = self.swarm.disconnect_peer_id(wanted.peer);
                 }
@@ -252,7 +250,7 @@ impl Discovery {
             let target = if self.wanted.len() < libp2p::kad::K_VALUE.get() { own } else { PeerId::random() };
             self.swarm.behaviour_mut().routing.kad.get_closest_peers(target);
             self.walk_next = now + self.walk_pause;
-            self.walk_pause = (self.walk_pause * 2).min(WALK_MAX);
+            self.walk_pause = WALK.next(self.walk_pause);
         }
     }
 
@@ -264,7 +262,7 @@ impl Discovery {
                 continue;
             }
             wanted.next = now + wanted.pause;
-            wanted.pause = (wanted.pause * 2).min(REDIAL_MAX);
+            wanted.pause = REDIAL.next(wanted.pause);
             let options = DialOpts::peer_id(wanted.peer)
                 .addresses(vec![multiaddr_of(address)])
                 .allocate_new_port()

@@ -4,7 +4,7 @@ use crate::address::{ShortId, is_stand_in, is_tunnel};
 use crate::bucket::Bucket;
 use crate::session::Session;
 use orbweave_model::limit::ADDRESSES_MAX;
-use orbweave_model::{Mono, NodeId};
+use orbweave_model::{Backoff, Mono, NodeId};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -138,10 +138,10 @@ impl Retry {
     }
 
     /// Whether an attempt is due. If so, it counts as made.
-    pub fn attempt(&mut self, now: Mono, first: Duration, longest: Duration) -> bool {
+    pub fn attempt(&mut self, now: Mono, backoff: Backoff) -> bool {
         let is_due = now >= self.next;
         if is_due {
-            self.next = now + first.saturating_mul(1 << self.attempts.min(16)).min(longest);
+            self.next = now + backoff.after(self.attempts);
             self.attempts = self.attempts.saturating_add(1);
         }
         is_due

@@ -8,8 +8,8 @@ use crate::frame::Kind;
 use crate::message::{Message, Ping};
 use crate::paths::{Hop, Output, Paths};
 use crate::peer::{Health, Link, Path, Peer, Probe, Retry, Round};
-use orbweave_model::Mono;
 use orbweave_model::limit::MEMBERS_MAX;
+use orbweave_model::{Backoff, Mono};
 use rand::RngExt;
 use rand::seq::SliceRandom;
 use std::collections::BTreeSet;
@@ -33,10 +33,8 @@ const HEARD_PAUSE: Duration = Duration::from_millis(1_500);
 pub(crate) const HEARD_FOR: Duration = Duration::from_secs(5);
 const PROBE_TTL: Duration = Duration::from_secs(6);
 const PROBES_MAX: usize = 192;
-const REDIAL_FIRST: Duration = Duration::from_secs(2);
-const REDIAL_LONGEST: Duration = Duration::from_secs(30);
-const TUNNEL_FIRST: Duration = Duration::from_secs(1);
-const TUNNEL_LONGEST: Duration = Duration::from_secs(300);
+const REDIAL: Backoff = Backoff { first: Duration::from_secs(2), longest: Duration::from_secs(30) };
+const TUNNEL: Backoff = Backoff { first: Duration::from_secs(1), longest: Duration::from_secs(300) };
 
 impl Paths {
     /// Does what is due.
@@ -259,13 +257,13 @@ impl Paths {
     /// Asks for a dial, with backoff. Only a handshake reaches a peer that has lost the session.
     pub(crate) fn redial(&mut self, now: Mono, id: ShortId) {
         let Some(peer) = self.peers.get_mut(&id) else { return };
-        if peer.redial.attempt(now, REDIAL_FIRST, REDIAL_LONGEST) {
+        if peer.redial.attempt(now, REDIAL) {
             self.outputs.push_back(Output::Dial(peer.id));
         }
     }
 
     fn ask_for_tunnel(now: Mono, peer: &mut Peer, outputs: &mut std::collections::VecDeque<Output>) {
-        if peer.tunnel.is_none() && peer.tunnel_retry.attempt(now, TUNNEL_FIRST, TUNNEL_LONGEST) {
+        if peer.tunnel.is_none() && peer.tunnel_retry.attempt(now, TUNNEL) {
             outputs.push_back(Output::OpenTunnel(peer.id));
         }
     }

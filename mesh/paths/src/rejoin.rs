@@ -6,15 +6,14 @@
 use crate::address::{ShortId, is_stand_in, is_tunnel, is_unicast};
 use crate::paths::{Output, Paths};
 use crate::peer::{Link, Path, Peer};
-use orbweave_model::{Mono, NodeId};
+use orbweave_model::{Backoff, Mono, NodeId};
 use std::net::SocketAddr;
 use std::time::Duration;
 
 /// Neighbours that are redialled at the same time, and for how long.
 const REJOINS_MAX: usize = 8;
 const REJOIN_FOR: Duration = Duration::from_secs(15 * 60);
-const REJOIN_FIRST: Duration = Duration::from_millis(500);
-const REJOIN_LONGEST: Duration = Duration::from_secs(15);
+const REJOIN: Backoff = Backoff { first: Duration::from_millis(500), longest: Duration::from_secs(15) };
 
 impl Paths {
     /// The peer closed the link, restarted or timed out, and is still a member. Like
@@ -30,7 +29,7 @@ impl Paths {
         self.handle_link_down(now, peer);
         let Some(published) = addresses else { return };
         let (id, until) = (ShortId::from(peer), now + REJOIN_FOR);
-        let next_round = Some(now + REJOIN_FIRST);
+        let next_round = Some(now + REJOIN.first);
         let entry = Peer { published, rejoin_until: until, next_round, ..Peer::new(peer) };
         self.peers.insert(id, entry);
         self.schedule(id);
@@ -46,7 +45,7 @@ impl Paths {
     /// Called after each round for a peer without a link.
     pub(crate) fn rejoin(&mut self, now: Mono, id: ShortId) {
         let Some(peer) = self.peers.get_mut(&id).filter(|peer| now < peer.rejoin_until) else { return };
-        if peer.redial.attempt(now, REJOIN_FIRST, REJOIN_LONGEST) {
+        if peer.redial.attempt(now, REJOIN) {
             self.outputs.push_back(Output::Dial(peer.id));
         }
     }

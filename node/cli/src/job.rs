@@ -15,13 +15,13 @@ use orbweave_host::api::job::{JobState, JobView, LotView};
 use orbweave_host::api::types::{NodeState, NodeView, Status};
 use orbweave_host::api::{ApiError, Client, ClientError};
 use orbweave_host::state_dir::StateDir;
-use orbweave_model::{Hlc, NodeId, Wall, WorkloadName, limit};
+use orbweave_model::{Backoff, Hlc, NodeId, Wall, WorkloadName, limit};
 use orbweave_state::record::{Record, RecordKind};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// How often the stewards are asked, at first and at most.
-const INTERVAL: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
+const INTERVAL: Backoff = Backoff { first: Duration::from_millis(50), longest: Duration::from_secs(1) };
 /// Most stewards may be out of reach for so long.
 const UNKNOWN_MAX: Duration = Duration::from_secs(30);
 /// Of a job that did not end as it should.
@@ -93,7 +93,7 @@ async fn watch(client: &Client, name: &WorkloadName) -> Result<JobView, Failure>
     {
         bar.set_style(style);
     }
-    let (mut interval, mut known, mut note) = (INTERVAL.0, Instant::now(), None);
+    let (mut interval, mut known, mut note) = (INTERVAL.first, Instant::now(), None);
     loop {
         let found = match look(client, name).await {
             Ok(found) => found,
@@ -112,7 +112,7 @@ async fn watch(client: &Client, name: &WorkloadName) -> Result<JobView, Failure>
                 bar.finish_and_clear();
                 return Err(no_job(client, name).await);
             }
-            tokio::time::sleep(INTERVAL.1).await;
+            tokio::time::sleep(INTERVAL.longest).await;
             continue;
         };
         bar.set_length(job.tasks.into());
@@ -135,7 +135,7 @@ async fn watch(client: &Client, name: &WorkloadName) -> Result<JobView, Failure>
             bar.suspend(|| output::note(&format!("it waits: {}", note.as_deref().unwrap_or_default())));
         }
         tokio::time::sleep(interval).await;
-        interval = (interval * 2).min(INTERVAL.1);
+        interval = INTERVAL.next(interval);
     }
 }
 

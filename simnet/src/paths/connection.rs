@@ -2,7 +2,7 @@
 //! keep-alives, and streams that survive a change of path. There is no congestion control.
 
 use crate::network::Packet;
-use orbweave_model::Mono;
+use orbweave_model::{Backoff, Mono};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -171,7 +171,8 @@ impl Connection {
 
     fn probe_at(&self) -> Option<Mono> {
         let timeout = self.rtt * 3 / 2 + ACK_DELAY + Duration::from_millis(1);
-        self.in_flight.map(|(_, at)| at + timeout * (1 << self.backoff))
+        let timeouts = Backoff { first: timeout, longest: Duration::MAX };
+        self.in_flight.map(|(_, at)| at + timeouts.after(self.backoff))
     }
 
     fn retransmit(&mut self, now: Mono, position: u64) -> Option<Segment> {

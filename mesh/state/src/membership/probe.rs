@@ -5,7 +5,7 @@ use super::peer::{Round, Status};
 use super::wire::{Buried, Frame, Probe};
 use super::{Event, Membership};
 use foca::{State, Timer};
-use orbweave_model::{Mono, NodeId};
+use orbweave_model::{Backoff, Mono, NodeId};
 use rand::RngExt;
 use std::ops::Bound::{Excluded, Unbounded};
 use std::time::Duration;
@@ -126,9 +126,9 @@ impl Membership {
             self.swim.announce(Identity { node, generation });
         }
         self.begin_round(node);
-        let longest = self.timing.announce_max;
+        let delays = Backoff { first: self.timing.announce_min, longest: self.timing.announce_max };
         if let Some(peer) = self.peers.get_mut(&node) {
-            peer.backoff = (backoff * 2).min(longest);
+            peer.backoff = delays.next(backoff);
             // The answer, if any, ends the round; the silence does not matter.
             if let Some(round) = &mut peer.round {
                 round.deadline = again;

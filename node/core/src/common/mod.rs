@@ -1,11 +1,10 @@
 //! Small things that several parts need.
 
-mod backoff;
 mod joined;
 mod quorum;
 
-pub(crate) use backoff::Backoff;
 pub(crate) use joined::joined;
+pub(crate) use orbweave_model::Backoff;
 pub(crate) use quorum::Quorum;
 
 use std::time::Duration;

@@ -17,7 +17,7 @@ use crate::event::{Event, EventKind};
 use crate::io::Output;
 use crate::message::{Answer, Message, Offer};
 use crate::zones::Assignment;
-use orbweave_model::{Mono, NodeId, WorkloadName};
+use orbweave_model::{Backoff, Mono, NodeId, WorkloadName};
 use orbweave_scheduler::candidate::Choice;
 use orbweave_scheduler::newcomers::{self, DIFFERENCE, Load, Turn};
 use orbweave_scheduler::rivals::{Phase, Reconcile};
@@ -77,8 +77,9 @@ struct Newcomer {
 
 impl Newcomer {
     fn given_from(&self) -> Mono {
-        let longer = 4_u32.saturating_pow(self.times.saturating_sub(2));
-        self.up_at + GIVEN_AFTER.saturating_mul(longer).min(FLAP_WINDOW)
+        // From the third time on, each return quadruples the delay.
+        let doublings = self.times.saturating_sub(2).saturating_mul(2);
+        self.up_at + Backoff { first: GIVEN_AFTER, longest: FLAP_WINDOW }.after(doublings)
     }
 
     fn given_until(&self) -> Mono {

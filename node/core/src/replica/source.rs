@@ -8,7 +8,7 @@ use crate::object;
 use crate::register::{Ballot, KEY_BYTES_MAX, RegisterBody, RegisterEntry};
 use crate::replica::post::Post;
 use crate::replica::{Key, size};
-use orbweave_model::{Mono, NodeId, WorkloadName};
+use orbweave_model::{Backoff, Mono, NodeId, WorkloadName};
 use rand::Rng;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -17,7 +17,7 @@ use std::time::Duration;
 pub(crate) const POLL: Duration = Duration::from_millis(200);
 pub(crate) const POLL_SOON: Duration = Duration::from_millis(10);
 /// Limits of the timeout of a request. It follows the time that responses take.
-const TIMEOUT: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(8));
+const TIMEOUT: Backoff = Backoff { first: Duration::from_millis(500), longest: Duration::from_secs(8) };
 /// The registers of one request, beyond the first.
 const FETCH_BYTES_MAX: u64 = 256 * 1024;
 
@@ -65,7 +65,7 @@ impl Source {
             end: None,
             sent: None,
             received: Mono(0),
-            timeout: TIMEOUT.0,
+            timeout: TIMEOUT.first,
             due: ctx.now.mono,
         }
     }
@@ -115,7 +115,7 @@ impl Source {
     /// The request in flight has its response.
     pub fn on_entries(&mut self, now: Mono) {
         if let Some(sent) = self.sent.take() {
-            self.timeout = (4 * now.since(sent)).max(self.timeout / 2).clamp(TIMEOUT.0, TIMEOUT.1);
+            self.timeout = (4 * now.since(sent)).max(self.timeout / 2).clamp(TIMEOUT.first, TIMEOUT.longest);
         }
         (self.due, self.received) = (now, now);
     }
@@ -160,7 +160,7 @@ impl Source {
             return;
         }
         if self.sent.take().is_some() {
-            self.timeout = (2 * self.timeout).min(TIMEOUT.1);
+            self.timeout = TIMEOUT.next(self.timeout);
         }
         let pause = if matches!(plan.goal, Goal::Join(_)) { POLL_SOON } else { POLL };
         let is_idle = self.needed.is_empty() && self.listed_end.is_some();

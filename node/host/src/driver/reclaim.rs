@@ -4,7 +4,7 @@
 use super::disk::room_for;
 use super::handle::NodeHandle;
 use orbweave_core::Node;
-use orbweave_model::{Hash, NodeId};
+use orbweave_model::{Backoff, Hash, NodeId};
 use orbweave_wasm::Runtime;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,7 +18,7 @@ const COLLECT_EVERY: (Duration, Duration) = (Duration::from_millis(250), Duratio
 /// The limits of the time between two checks for missing blobs.
 const CHECK_EVERY: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(5));
 /// The delay after a failed fetch, doubling. A zone in which no node has a component retries forever.
-const RETRY_AFTER: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(600));
+const RETRY_AFTER: Backoff = Backoff { first: Duration::from_secs(1), longest: Duration::from_secs(600) };
 
 /// Starts the tasks. They stop with the node.
 pub fn start(handle: &NodeHandle, runtime: Arc<Runtime>, grace: Duration) {
@@ -88,7 +88,7 @@ async fn replenish(handle: &NodeHandle) -> Option<()> {
             let failed_before = retries.remove(&hash);
             if let Err(error) = fetch(handle, hash, size, &from).await {
                 tracing::debug!(error, "cannot fetch blob {}", hash.short());
-                let delay = failed_before.map_or(RETRY_AFTER.0, |retry| (retry.delay * 2).min(RETRY_AFTER.1));
+                let delay = failed_before.map_or(RETRY_AFTER.first, |retry| RETRY_AFTER.next(retry.delay));
                 retries.insert(hash, Retry { at: Instant::now() + delay, delay });
             } else {
                 present.insert(hash);

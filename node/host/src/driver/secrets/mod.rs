@@ -16,8 +16,8 @@ use futures::{StreamExt, stream};
 use keyring::{Value, Wanted};
 use orbweave_core::Node;
 use orbweave_core::secrets::{Secret, Stored};
-use orbweave_model::WorkloadName;
 use orbweave_model::uses::Uses;
+use orbweave_model::{Backoff, WorkloadName};
 use orbweave_state::record::{Record, RecordKind};
 use orbweave_trust::Strict;
 use std::collections::BTreeMap;
@@ -26,7 +26,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 /// Between two attempts to fetch a value, doubling.
-const RETRY: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(5));
+const RETRY: Backoff = Backoff { first: Duration::from_millis(50), longest: Duration::from_secs(5) };
 /// Between two looks at the records, however often routes change.
 const REVIEW_PAUSE: Duration = Duration::from_millis(50);
 /// A replica or a task waits so long for its secrets before it fails.
@@ -94,7 +94,7 @@ async fn fetch(handle: &NodeHandle, name: String, attempt: u32, job: Option<Work
 }
 
 fn pause(attempt: u32) -> Duration {
-    (RETRY.0 * (1 << (attempt / 2).min(10))).min(RETRY.1)
+    RETRY.after(attempt / 2)
 }
 
 /// Waits for the secrets that a replica reads. They stay for as long as what is returned, also once its workload is deleted.

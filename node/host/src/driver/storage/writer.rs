@@ -5,6 +5,7 @@ use super::place::Place;
 use super::waiting::Waiting;
 use super::{Storage, StorageError};
 use orbweave_core::io::{BatchId, Write};
+use orbweave_model::Backoff;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
@@ -12,7 +13,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
 /// Between two attempts, doubling.
-const PAUSE: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(5));
+const PAUSE: Backoff = Backoff { first: Duration::from_millis(500), longest: Duration::from_secs(5) };
 /// A disk that takes longer for one transaction counts as one that takes none.
 const SLOW: Duration = Duration::from_secs(5);
 /// How often the disk's room is looked at while nothing is written.
@@ -144,7 +145,7 @@ impl<P: Place> Store<P> {
 
 async fn write<P: Place>(mut store: Store<P>, queue: Arc<Queue>, told: watch::Sender<Progress>) {
     let mut waiting = Waiting::default();
-    let (mut attempts, mut pause) = (0, PAUSE.0);
+    let (mut attempts, mut pause) = (0, PAUSE.first);
     loop {
         if waiting.last().is_none() {
             let idle = if store.place.is_compacting() { COMPACTION_POLL } else { LOOK };
@@ -186,7 +187,7 @@ async fn write<P: Place>(mut store: Store<P>, queue: Arc<Queue>, told: watch::Se
                     *progress = next;
                     is_news
                 });
-                (attempts, pause) = (0, PAUSE.0);
+                (attempts, pause) = (0, PAUSE.first);
                 if ends {
                     return;
                 }
@@ -201,7 +202,7 @@ async fn write<P: Place>(mut store: Store<P>, queue: Arc<Queue>, told: watch::Se
                     return tracing::error!(%error, "what was not acknowledged is not written");
                 }
                 sleep(pause).await;
-                pause = (pause * 2).min(PAUSE.1);
+                pause = PAUSE.next(pause);
             }
         }
     }

@@ -1,5 +1,6 @@
 //! Decides whether a failed request to a registry is repeated, and when.
 
+use orbweave_model::Backoff;
 use reqwest::StatusCode;
 use reqwest::header::{HeaderMap, RETRY_AFTER};
 use std::time::{Duration, SystemTime};
@@ -8,7 +9,7 @@ use time::format_description::well_known::Rfc2822;
 
 const RETRIES_MAX: u32 = 4;
 /// The pause doubles from this, unless the registry names one.
-const FIRST_PAUSE: Duration = Duration::from_millis(500);
+const PAUSE: Backoff = Backoff { first: Duration::from_millis(500), longest: PAUSE_MAX };
 /// If the registry asks for a longer pause, the command fails.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
@@ -30,7 +31,7 @@ impl Retries {
     /// The same after a connection broke.
     pub fn after_interruption(&mut self) -> Option<Duration> {
         self.0 += 1;
-        (self.0 <= RETRIES_MAX).then(|| FIRST_PAUSE * (1 << (self.0 - 1)))
+        (self.0 <= RETRIES_MAX).then(|| PAUSE.after(self.0 - 1))
     }
 }
 
