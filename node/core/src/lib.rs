@@ -1,23 +1,56 @@
-//! One node of the mesh, sans-IO: trust, records, membership and scheduling
-//! composed into a [`Node`] that a driver or a simulator feeds.
+//! The state machine of one mesh node. [`Node`] combines trust, records, membership and scheduling. It performs no
+//! IO: a driver or the simulator supplies its inputs and carries out its outputs.
 //!
-//! The contract: call [`Node::handle`] with an input, or [`Node::handle_timeout`]
-//! when [`Node::next_timeout`] is due; then drain [`Node::poll_output`] until it
-//! gives nothing; then wait. Time and randomness come in as arguments, so the same
-//! seed and inputs give the same outputs, byte for byte.
+//! # The driver's loop
 //!
-//! A promise that others rely on (a claim, an accepted submission) is staged,
-//! invisible to peers and to the node's own view, until the driver reports the
-//! batch that holds it as [`Input::Persisted`].
+//! 1. Call [`Node::handle`] with an input, or [`Node::handle_timeout`] if a timer is due.
+//! 2. Drain the three output queues in this order, each until it returns `None`:
+//!    1. [`Node::poll_output`]: network traffic, disk writes, replicas, jobs, replies and events.
+//!    2. [`Node::poll_message_output`]: results and deliveries of publish-subscribe messages.
+//!    3. [`Node::poll_store_output`]: results of operations on shared stores.
+//! 3. Sleep until [`Node::next_timeout`] or the next input.
 //!
-//! Inside, each part is a folder with a private state and tests of its own: `records` (which a node accepts),
-//! `catalogue` (which of them hold), `sync` (how they travel), `links` (whom to dial), `partition` (who is absent),
-//! `zones` (which slots are this zone's), `reconcile` (which workloads are evaluated, and when), `placer` (where
-//! vacant slots go), `agent` (what this node holds and runs), `leases` (exclusive work, and who votes), `registers` (stores that replicas share),
-//! `replica` (one voter's copy of them), `voters` (their replacement),
-//! [`object`] (what containers hold),
-//! [`migration`] (how a store changes its provider), [`secrets`], `jobs`, `worker` and [`messages`]. A part
-//! gets the shared `context` and a narrow view of the rest; [`Node`] routes between them.
+//! Drain the queues after every other call that changes the node, too. Orbweave's own drivers read the third queue
+//! with the unstable `poll_store_event`, which also returns typed errors and requests to fetch objects. Use only one
+//! of the two methods: they remove items from the same queue.
+//!
+//! # Guarantees
+//!
+//! - **Determinism.** Time and the random seed are arguments, so the same seed and inputs produce the same outputs,
+//!   byte for byte.
+//! - **Durability before visibility.** A claim or an accepted submission is hidden from peers, and from the node
+//!   itself, until the driver reports its batch of writes with [`Input::Persisted`].
+//!
+//! # Parts
+//!
+//! Each part is a directory with private state and its own tests. It receives the shared `context` and a narrow view
+//! of the other parts. [`Node`] routes inputs and results between them.
+//!
+//! | Part | Responsibility |
+//! |---|---|
+//! | `records` | authorises and stores records |
+//! | `catalogue` | derives the desired state from the records |
+//! | `sync` | replicates records to peers |
+//! | `links` | chooses the peers to dial |
+//! | `partition` | detects network partitions |
+//! | `zones` | elects gateways and assigns slots to zones |
+//! | `reconcile` | queues workloads for evaluation |
+//! | `placer` | offers vacant slots to nodes |
+//! | `agent` | claims slots and runs their replicas on this node |
+//! | `leases` | grants and holds the leases of exclusive work |
+//! | `registers` | runs operations on shared stores |
+//! | `replica` | holds one voter's copy of those stores |
+//! | `voters` | replaces voters |
+//! | [`object`] | describes the objects in containers |
+//! | [`migration`] | moves a store to another provider |
+//! | [`secrets`] | decides which nodes hold and receive secrets |
+//! | `jobs` | coordinates jobs |
+//! | `worker` | runs batches of a job's tasks |
+//! | [`messages`] | routes publish-subscribe messages |
+//!
+//! # Example
+//!
+//! A claim stores consecutive slots as one range:
 //!
 //! ```
 //! use orbweave_core::claim::{Claim, ClaimRange};

@@ -177,7 +177,8 @@ impl Node {
         self.settle(false);
     }
 
-    /// What to do next; `None` when all is done until the next input or timeout.
+    /// The next item of the first output queue. After `None`, drain [`Node::poll_message_output`] and then
+    /// [`Node::poll_store_output`].
     pub fn poll_output(&mut self) -> Option<Output> {
         self.ctx.poll_output().or_else(|| self.poll_register_letter())
     }
