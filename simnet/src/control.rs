@@ -64,6 +64,7 @@ impl Cluster {
             denies: Vec::new(),
             plan: host.options.plan.clone(),
             version: "0.0.0".into(),
+            #[expect(deprecated, reason = "`previous-version` is a released option")]
             speaks: if host.options.previous_version { WireVersion::Previous } else { WireVersion::Current },
             gossip,
             timing: Timing::default(),

@@ -72,19 +72,25 @@ use outbox::Outbox;
 /// The protocol version that this code speaks. It understands version 1 as well.
 pub const SYNC_VERSION: u16 = 2;
 
-/// Which version of the wire a node speaks. A fleet in the middle of an upgrade holds
-/// nodes of both, and so does a simulated one.
+/// The protocol version that a node uses. Every released node uses [`Self::Current`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum WireVersion {
-    /// The one before: version 1 of reconciliation, and no rumours.
+    /// Version 1 of reconciliation, which was replaced before the first release. A node in this mode also sends no
+    /// rumours and reports no incarnation.
+    ///
+    /// No released binary selects it. It still works because it is part of the released API: this variant,
+    /// [`Opening::speaks`], the core's `NodeConfig::speaks`, and the simulator's `previous-version` option, which
+    /// random schedules and their committed traces include. Version 1 can be removed only together with these.
+    #[deprecated(note = "no released node uses version 1; use `WireVersion::Current`")]
     Previous,
     /// Version [`SYNC_VERSION`].
     #[default]
     Current,
 }
 
-/// Round trips after which a session of version 1 is given up.
-pub const ROUNDS_MAX: u32 = 64;
+/// The maximum number of round trips in a session of version 1. It remains because it is part of the released API.
+#[deprecated(note = "no released node uses version 1; the limit of version 2 is `TURNS_MAX`")]
+pub const ROUNDS_MAX: u32 = v1::ROUNDS_MAX;
 /// Turns of a peer after which a session is given up: twice what a million records take.
 pub const TURNS_MAX: u32 = 16;
 /// What arrived since a cursor, at most; where it is more, ranges are cheaper.
@@ -236,7 +242,7 @@ impl Session {
 
     /// Begins this session, which nobody has begun yet.
     pub fn begin_whole(self, store: &Store, now: Wall) -> Result<(Self, Vec<u8>), SyncError> {
-        if self.speaks == WireVersion::Previous {
+        if self.speaks != WireVersion::Current {
             if self.scope != Scope::Zone {
                 return Err(SyncError::OutOfScope);
             }

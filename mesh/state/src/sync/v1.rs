@@ -1,8 +1,11 @@
 //! How version 1 reconciles: negentropy over a copy of the live records, taken when
 //! the session begins. Spoken with peers of that version only.
+//!
+//! No released node uses it: see [`WireVersion`](super::WireVersion) for why it remains. Version 2 needs only
+//! [`one_range`] and [`fingerprint_of`], because its hello has the same format.
 
 use super::frame::Frame;
-use super::{RECORDS_FRAME_BYTES, ROUNDS_MAX, SESSION_BYTES_MAX, Step, SyncError, into_bytes, ranges_error};
+use super::{RECORDS_FRAME_BYTES, SESSION_BYTES_MAX, Step, SyncError, into_bytes, ranges_error};
 use crate::store::Store;
 use crate::store::index::Key;
 use minicbor::bytes::ByteVec;
@@ -11,6 +14,8 @@ use orbweave_model::{Hash, Wall, limit, wire};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+/// The maximum number of round trips in a session.
+pub(super) const ROUNDS_MAX: u32 = 64;
 /// Digests that one frame may ask for.
 const WANT_MAX: usize = limit::RECORDS_MAX;
 

@@ -1,12 +1,12 @@
 //! The bytes of every wire type, pinned. A change here is a change of the protocol:
 //! nodes of the version before must still read it. `UPDATE_GOLDEN=1` writes the files anew.
 
-use crate::{MESH, key, open, record, signed, v1};
+use crate::{MESH, key, open, record, signed};
 use orbweave_golden::pinned;
 use orbweave_model::{Hlc, Wall};
 use orbweave_state::record::{Record, RecordKind};
 use orbweave_state::store::Store;
-use orbweave_state::sync::{Opening, Session};
+use orbweave_state::sync::{Opening, Session, WireVersion};
 use orbweave_trust::{Domain, Strict};
 
 const NOW: Wall = Wall(1_800_000_000_000);
@@ -45,9 +45,11 @@ fn stores() -> (Store, Store) {
 }
 
 #[test]
+#[expect(deprecated, reason = "it tests version 1")]
 fn the_frames_of_version_1_are_as_they_always_were() {
     let (a, b) = stores();
-    let (mut first, hello) = v1::Session::initiate(&a, NOW).unwrap();
+    let opening = Opening { speaks: WireVersion::Previous, ..Opening::default() };
+    let (mut first, hello) = Session::initiate(&a, NOW, opening).unwrap();
     let mut second = Session::respond(Opening::default());
     let hello = pinned!("sync-hello", &hello);
     let ranges = second.handle(&b, NOW, &hello).unwrap().send.remove(0);

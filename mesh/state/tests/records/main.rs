@@ -8,8 +8,6 @@ mod mesh;
 mod scoped;
 mod store;
 mod sync;
-mod v1;
-mod versions;
 mod zones;
 
 use orbweave_model::{Hlc, MeshId, Wall};

@@ -151,6 +151,7 @@ proptest! {
         both in 0..40_u32, left in 0..20_u32, right in 0..20_u32, first_is_old in any::<bool>(), second_is_old in any::<bool>()
     ) {
         let of = |id, extra: std::ops::Range<u32>, old| {
+            #[expect(deprecated, reason = "it tests version 1")]
             let speaks = if old { WireVersion::Previous } else { WireVersion::Current };
             Side { speaks, ..Side::new(id, store((0..both).chain(extra), 1, b"x")) }
         };

@@ -69,6 +69,7 @@ proptest! {
 }
 
 #[test]
+#[expect(deprecated, reason = "it tests version 1")]
 fn who_wants_to_compare_more_than_is_for_the_mesh_is_refused() {
     let store = side(1, Vec::new(), Scope::Zone).store;
     let scoped = |scope, speaks| Opening { scope, speaks, ..Opening::default() };

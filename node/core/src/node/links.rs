@@ -276,7 +276,7 @@ impl Node {
             Message::Answer(answer) => self.on_answer(from, &answer),
             Message::Record(bytes) => self.take_all(vec![bytes.to_vec()], self.way_of(from)),
             // The version before knows no rumours, and reads over them.
-            Message::Rumour(_) | Message::Ask(_) if self.speaks == WireVersion::Previous => {}
+            Message::Rumour(_) | Message::Ask(_) if self.speaks != WireVersion::Current => {}
             Message::Rumour(bytes) => {
                 self.with_sync(|sync, ctx, view| sync.on_rumour(ctx, view, from, bytes))
             }

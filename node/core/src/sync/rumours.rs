@@ -112,7 +112,7 @@ impl News {
 impl Sync {
     /// A record is new here, and gossip did not bring it.
     pub(crate) fn spread(&mut self, ctx: &mut Context, view: &View<'_>, record: &Record) {
-        if view.gossip || view.speaks == WireVersion::Previous {
+        if view.gossip || view.speaks != WireVersion::Current {
             return;
         }
         if !self.rumours.here.take(key_of(record), ctx.now.mono) {

@@ -531,6 +531,7 @@ fn first_writes(node: &mut Node) -> (Vec<u8>, Vec<Vec<u8>>) {
 }
 
 /// A node that does not name its lives, as in the first release.
+#[expect(deprecated, reason = "it writes the stored formats that have no incarnation")]
 fn previous() -> NodeConfig {
     NodeConfig { speaks: WireVersion::Previous, ..config() }
 }
