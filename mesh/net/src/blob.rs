@@ -5,6 +5,7 @@
 //! every get. Only plain gets of one blob are served: a get of a hash sequence would
 //! hand out children that nobody was asked about.
 
+mod error;
 mod lasting;
 mod pieces;
 mod reclaim;
@@ -18,6 +19,7 @@ use crate::link::Link;
 use crate::net::open_on;
 use crate::{FetchError, Gate, NetError, RecvStream, SendStream, StreamKind};
 use bytes::{Bytes, BytesMut};
+use error::{ServeError, StoreError};
 use futures::StreamExt;
 use iroh::endpoint::VarInt;
 use iroh_blobs::api::blobs::BlobStatus;
@@ -62,7 +64,7 @@ pub(crate) struct BlobStore {
 
 impl BlobStore {
     pub(crate) async fn open(dir: &Path, counts: Arc<Counts>) -> Result<Self, NetError> {
-        let (store, options) = (LastingStore::open(dir).await.map_err(NetError::Blobs)?, Options::new(dir));
+        let (store, options) = (LastingStore::open(dir).await?, Options::new(dir));
         // Imports that a crash interrupted.
         for entry in std::fs::read_dir(&options.path.temp_path).into_iter().flatten().flatten() {
             let _ = std::fs::remove_file(entry.path());
@@ -81,18 +83,18 @@ impl BlobStore {
 
     pub(crate) async fn add(&self, bytes: Bytes) -> Result<Hash, NetError> {
         // This reopens a failed store and deletes a damaged copy.
-        self.has(Hash::of(&bytes)).await.map_err(NetError::Blobs)?;
+        self.has(Hash::of(&bytes)).await?;
         let store = self.store.now();
         let added = store.blobs().add_bytes(bytes).temp_tag().await;
         let tag = added.map_err(|e| NetError::Blobs(e.to_string()))?;
         let hash = Hash(*tag.hash().as_bytes());
-        self.make_durable(&store, hash).await.map_err(NetError::Blobs)?;
+        self.make_durable(&store, hash).await?;
         Ok(hash)
     }
 
     /// A complete blob outlives a power cut from now on. The store itself syncs its index alone,
     /// which holds small blobs; larger ones are files.
-    async fn make_durable(&self, store: &FsStore, hash: Hash) -> Result<(), String> {
+    async fn make_durable(&self, store: &FsStore, hash: Hash) -> Result<(), StoreError> {
         self.touch(hash).await;
         self.integrity.mark_verified(hash);
         let paths = &self.options.path;
@@ -108,14 +110,14 @@ impl BlobStore {
             }
             Ok(())
         };
-        let synced = tokio::task::spawn_blocking(sync).await.map_err(|e| e.to_string())?;
-        synced.map_err(|e| format!("{} may not be on the disk: {e}", hash.short()))?;
-        store.sync_db().await.map_err(|e| e.to_string())
+        let synced = tokio::task::spawn_blocking(sync).await.map_err(StoreError::other)?;
+        synced.map_err(|error| StoreError::NotDurable { hash, error })?;
+        store.sync_db().await.map_err(StoreError::other)
     }
 
     pub(crate) async fn get(&self, hash: Hash) -> Result<Option<Bytes>, NetError> {
         self.touch(hash).await;
-        if !self.is_complete(hash).await.map_err(NetError::Blobs)? {
+        if !self.is_complete(hash).await? {
             return Ok(None);
         }
         let error = match self.store.now().blobs().get_bytes(native(hash)).await {
@@ -123,11 +125,11 @@ impl BlobStore {
             Err(error) => NetError::Blobs(error.to_string()),
         };
         self.integrity.mark_suspect(hash);
-        if self.has(hash).await.map_err(NetError::Blobs)? { Err(error) } else { Ok(None) }
+        if self.has(hash).await? { Err(error) } else { Ok(None) }
     }
 
     /// Whether a blob is complete and intact. It is verified once after a start, and again after a failed read.
-    pub(crate) async fn has(&self, hash: Hash) -> Result<bool, String> {
+    pub(crate) async fn has(&self, hash: Hash) -> Result<bool, StoreError> {
         self.touch(hash).await;
         let is_complete = self.is_complete(hash).await?;
         if !is_complete || self.integrity.is_verified(hash) {
@@ -138,7 +140,7 @@ impl BlobStore {
         self.verify(hash).await
     }
 
-    async fn is_complete(&self, hash: Hash) -> Result<bool, String> {
+    async fn is_complete(&self, hash: Hash) -> Result<bool, StoreError> {
         Ok(matches!(self.store.status(native(hash)).await?, BlobStatus::Complete { .. }))
     }
 
@@ -158,7 +160,9 @@ impl BlobStore {
         let peer = link.peer;
         match timeout(BLOB_SERVE_DEADLINE, self.serve_request(link, gate, send, recv)).await {
             Ok(Ok(())) => {}
-            Ok(Err(error)) => debug!(peer = %peer.short(), error, "a blob was not served"),
+            Ok(Err(error)) => {
+                debug!(peer = %peer.short(), error = error.to_string(), "a blob was not served")
+            }
             Err(_) => debug!(peer = %peer.short(), "serving a blob took too long"),
         }
     }
@@ -169,9 +173,10 @@ impl BlobStore {
         gate: &dyn Gate,
         mut send: SendStream,
         mut recv: RecvStream,
-    ) -> Result<(), String> {
+    ) -> Result<(), ServeError> {
         let read = timeout(BLOB_STALL_MAX, Request::read_async(&mut Received(&mut recv))).await;
-        let (request, _) = read.map_err(|_| "no request came")?.map_err(|e| e.to_string())?;
+        let (request, _) =
+            read.map_err(|_| ServeError::NoRequest)?.map_err(|e| ServeError::Transfer(e.to_string()))?;
         let (hash, request) = match request {
             Request::Get(request)
                 if request.ranges.is_blob() && gate.may_get(link.peer, Hash(*request.hash.as_bytes())) =>
@@ -181,7 +186,7 @@ impl BlobStore {
             _ => {
                 count(&self.counts.blobs_denied);
                 send.reset(code(ERR_PERMISSION));
-                return Err("denied".to_owned());
+                return Err(ServeError::Denied);
             }
         };
         let is_complete = self.is_complete(hash).await?;
@@ -191,7 +196,7 @@ impl BlobStore {
         if served.is_err() && is_complete {
             self.integrity.mark_suspect(hash);
         }
-        served.map_err(|e| format!("{e:#}"))
+        served.map_err(|e| ServeError::Transfer(format!("{e:#}")))
     }
 
     /// Tries the providers in turn until the blob is complete.
@@ -204,7 +209,7 @@ impl BlobStore {
         let turn = self.turn(hash);
         let _turn = turn.lock().await;
         self.touch(hash).await;
-        if self.verify(hash).await.map_err(FetchError::Store)? {
+        if self.verify(hash).await? {
             return Ok(());
         }
         let mut tried = Vec::new();
@@ -220,7 +225,7 @@ impl BlobStore {
             };
             let store = self.store.now();
             match self.fetch_from(&store, &link, hash, size_max).await {
-                Ok(()) => return self.make_durable(&store, hash).await.map_err(FetchError::Store),
+                Ok(()) => return Ok(self.make_durable(&store, hash).await?),
                 Err(OneProvider::TooLarge(size)) => {
                     return Err(FetchError::TooLarge { hash, size, max: size_max });
                 }

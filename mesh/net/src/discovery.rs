@@ -127,10 +127,9 @@ impl Discovery {
         stop: CancellationToken,
     ) -> Result<Self, NetError> {
         let names = Names::of(&config.mesh, &config.zone);
-        let key = keypair(&config.secret).map_err(NetError::Discovery)?;
+        let key = keypair(&config.secret).map_err(behaviour::setup_error)?;
         let mut swarm =
-            behaviour::swarm(&key, &names, Arc::clone(&counts), tunnels, config.mdns, config.gossip)
-                .map_err(NetError::Discovery)?;
+            behaviour::swarm(&key, &names, Arc::clone(&counts), tunnels, config.mdns, config.gossip)?;
         // libp2p's IPv6 sockets take no IPv4.
         let ipv4 = SocketAddr::from((Ipv4Addr::UNSPECIFIED, address.port()));
         for address in [address].into_iter().chain((address.ip() == Ipv6Addr::UNSPECIFIED).then_some(ipv4)) {

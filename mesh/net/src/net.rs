@@ -323,7 +323,7 @@ impl Net {
     /// regularly: a blob's grace period starts at the last call that had it in `live`, or at the first call.
     #[doc(hidden)]
     pub async fn collect_blobs(&self, live: &BTreeSet<Hash>, grace: Duration) -> Result<usize, NetError> {
-        self.shared.blobs.collect(live, grace).await.map_err(NetError::Blobs)
+        Ok(self.shared.blobs.collect(live, grace).await?)
     }
 
     /// The blobs that were deleted as damaged and are not replaced yet, with their sizes.
@@ -334,7 +334,7 @@ impl Net {
 
     /// Whether a blob is here, complete and intact. A damaged one is deleted, so that it can be fetched again.
     pub async fn has_blob(&self, hash: Hash) -> Result<bool, NetError> {
-        self.shared.blobs.has(hash).await.map_err(NetError::Blobs)
+        Ok(self.shared.blobs.has(hash).await?)
     }
 
     /// Stores a blob that comes a piece at a time, and need not fit into memory; durable when this

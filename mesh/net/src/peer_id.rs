@@ -1,7 +1,7 @@
 //! A NodeId and a libp2p PeerId are one Ed25519 key in two notations.
 
 use libp2p::PeerId;
-use libp2p::identity::{Keypair, PublicKey, ed25519};
+use libp2p::identity::{DecodingError, Keypair, PublicKey, ed25519};
 use libp2p::multiaddr::{Multiaddr, Protocol};
 use orbweave_model::NodeId;
 use orbweave_trust::SecretKey;
@@ -27,11 +27,11 @@ pub(crate) fn node_of_peer(peer: &PeerId) -> Option<NodeId> {
 }
 
 /// The node's key as libp2p wants it.
-pub(crate) fn keypair(secret: &SecretKey) -> Result<Keypair, String> {
+pub(crate) fn keypair(secret: &SecretKey) -> Result<Keypair, DecodingError> {
     let mut bytes = [0; 32];
     bytes.copy_from_slice(&secret.to_bytes()[..]);
     // libp2p zeroes the bytes that it takes.
-    Keypair::ed25519_from_bytes(&mut bytes).map_err(|e| e.to_string())
+    Keypair::ed25519_from_bytes(&mut bytes)
 }
 
 /// `/ip4/…/tcp/…` of an address.

@@ -92,12 +92,37 @@ pub enum Failure {
     #[error("no route")]
     NoRoute,
     /// The HTTP proxy did not connect.
-    #[error("proxy failed: {0}")]
-    Proxy(String),
+    #[error("proxy failed: {proxy} {cause}")]
+    Proxy {
+        /// The proxy's URL, without credentials.
+        proxy: String,
+        /// Why it did not connect.
+        cause: ProxyError,
+    },
     /// Another node responded, and could not pass the request on.
     #[error("another node responded: {0}")]
     OtherNode(String),
     /// Anything else.
     #[error("{0}")]
     Other(String),
+}
+
+/// Why an HTTP proxy did not open a connection. The text follows the proxy's URL.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum ProxyError {
+    /// The proxy's URL does not start with `http://`.
+    #[error("is not supported; use an http:// proxy")]
+    UnsupportedScheme,
+    /// The connection to the proxy failed.
+    #[error("cannot be reached: {0}")]
+    Unreachable(String),
+    /// The proxy responded with status 407.
+    #[error("requires credentials")]
+    CredentialsRequired,
+    /// The proxy responded with another error.
+    #[error("rejected the credentials or the destination")]
+    Rejected,
+    /// The proxy did not respond before the deadline.
+    #[error("did not connect in time")]
+    Timeout,
 }

@@ -3,7 +3,7 @@
 use super::failure::Failure;
 use super::follow::printable;
 use orbweave_input::address::is_private;
-use orbweave_net::traversal::{self, Attempt, JoinError};
+use orbweave_net::traversal::{self, Attempt, JoinError, ProxyError};
 use orbweave_trust::Ticket;
 
 /// The port that restrictive firewalls and proxies usually allow.
@@ -112,27 +112,27 @@ fn diagnose(ticket: &Ticket, attempts: &[Attempt]) -> (String, String) {
 /// The proxy failure and its fix, if an attempt failed at the proxy.
 fn diagnose_proxy(attempts: &[&Attempt], peer: &str) -> Option<(&'static str, String)> {
     let errors = attempts.iter().filter_map(|attempt| match &attempt.tcp {
-        traversal::Failure::Proxy(text) => Some((attempt.address.port(), text.as_str())),
+        traversal::Failure::Proxy { cause, .. } => Some((attempt.address.port(), cause)),
         _ => None,
     });
-    let mut errors: Vec<(u16, &str)> = errors.collect();
+    let mut errors: Vec<(u16, &ProxyError)> = errors.collect();
     // A proxy that allows only port 443 rejects the other ports, which explains nothing.
     let has_https_port = errors.iter().any(|(port, _)| *port == HTTPS_PORT);
     errors.retain(|(port, _)| !has_https_port || *port == HTTPS_PORT);
     errors.first()?;
-    let any = |part: &str| errors.iter().any(|(_, text)| text.contains(part));
+    let any = |test: fn(&ProxyError) -> bool| errors.iter().any(|(_, cause)| test(cause));
     let port_fix = if has_https_port {
         ""
     } else {
         "; most proxies allow only port 443, so restart that node with --fallback-port 443 and make a new ticket"
     };
-    Some(if any("not supported") {
+    Some(if any(|e| *e == ProxyError::UnsupportedScheme) {
         ("has an unsupported scheme", "set HTTPS_PROXY=http://HOST:PORT".to_owned())
-    } else if any("cannot be reached") {
+    } else if any(|e| matches!(e, ProxyError::Unreachable(_))) {
         ("cannot be reached", "check the host and port in HTTPS_PROXY, and that the proxy runs".to_owned())
-    } else if any("requires credentials") {
+    } else if any(|e| *e == ProxyError::CredentialsRequired) {
         ("requires credentials", "set HTTPS_PROXY=http://USER:PASSWORD@HOST:PORT".to_owned())
-    } else if any("rejected the credentials or the destination") {
+    } else if any(|e| *e == ProxyError::Rejected) {
         (
             "rejected the credentials or the destination",
             format!(
@@ -155,6 +155,10 @@ mod tests {
     use super::*;
     use orbweave_model::{MeshId, NodeId, Wall};
     use traversal::Failure::{NoRoute, OtherNode, Proxy, Refused, Timeout};
+
+    fn proxy(cause: ProxyError) -> traversal::Failure {
+        Proxy { proxy: "http://proxy.example/".to_owned(), cause }
+    }
 
     /// The message and the fix, after UDP timed out everywhere and TCP failed as given.
     fn explained(tcp: Vec<(&str, traversal::Failure)>) -> String {
@@ -181,21 +185,21 @@ mod tests {
 
     #[test]
     fn each_proxy_failure_has_its_own_fix() {
-        const REJECTED: &str = "rejected the credentials or the destination";
-        let fix = |attempts: &[(&str, &str)]| {
-            let text = explained(attempts.iter().map(|(at, error)| (*at, Proxy((*error).into()))).collect());
+        let fix = |attempts: &[(&str, ProxyError)]| {
+            let text = explained(attempts.iter().map(|(at, error)| (*at, proxy(error.clone()))).collect());
             text.split_once("likely cause").unwrap().1.to_owned()
         };
         for (error, advice, is_port_suspected) in [
-            ("not supported", "HTTPS_PROXY=http://HOST:PORT", false),
-            ("cannot be reached", "that the proxy runs", false),
-            ("requires credentials", "USER:PASSWORD@", false),
-            (REJECTED, "user and password", true),
-            ("did not connect in time", "--peer 0202", true),
+            (ProxyError::UnsupportedScheme, "HTTPS_PROXY=http://HOST:PORT", false),
+            (ProxyError::Unreachable("no route".into()), "that the proxy runs", false),
+            (ProxyError::CredentialsRequired, "USER:PASSWORD@", false),
+            (ProxyError::Rejected, "user and password", true),
+            (ProxyError::Timeout, "--peer 0202", true),
         ] {
-            let text = fix(&[("192.0.2.1:8081", error), ("10.0.0.1:443", "not supported")]);
+            let text =
+                fix(&[("192.0.2.1:8081", error.clone()), ("10.0.0.1:443", ProxyError::UnsupportedScheme)]);
             assert!(text.contains(advice) && text.contains("--fallback-port") == is_port_suspected, "{text}");
-            let text = fix(&[("192.0.2.1:8081", REJECTED), ("192.0.2.1:443", error)]);
+            let text = fix(&[("192.0.2.1:8081", ProxyError::Rejected), ("192.0.2.1:443", error)]);
             assert!(text.contains(advice) && !text.contains("--fallback-port"), "{text}");
         }
     }
@@ -206,14 +210,14 @@ mod tests {
         let public = |tcp| vec![("192.0.2.1:8081", tcp), ("10.0.0.1:8081", Timeout), loopback()];
         for (attempts, cause, fix) in [
             (vec![("10.0.0.1:8081", Timeout), loopback()], "only private addresses", "--advertise HOST"),
-            (vec![("10.0.0.1:8081", Proxy("403".into()))], "only private addresses", "--peer 0202"),
+            (vec![("10.0.0.1:8081", proxy(ProxyError::Timeout))], "only private addresses", "--peer 0202"),
             (vec![("10.0.0.1:8081", Refused), loopback()], "the node is down, or", "orbweave status"),
             (vec![loopback()], "only loopback addresses", "--forget listen"),
             (public(Timeout), "a firewall drops", "--fallback-port 443"),
             (vec![("192.0.2.1:443", Timeout)], "a firewall drops", "set HTTPS_PROXY"),
             (public(Timeout), "the address is wrong", "--peer 0202"),
             (public(Refused), "the node is down, or", "orbweave status"),
-            (public(Proxy("403".into())), "the HTTP proxy", "NO_PROXY"),
+            (public(proxy(ProxyError::Timeout)), "the HTTP proxy", "NO_PROXY"),
             (public(OtherNode("no route".into())), "another node responded", "new ticket"),
             (vec![("[2001:db8::1]:8081", NoRoute), loopback()], "no route to these IPv6", "--peer NODEID"),
             (Vec::new(), "the ticket has no address", "--advertise"),

@@ -84,7 +84,8 @@ impl Node {
             Ok(release) => (release.map(|r| r.statement().imports.clone()).unwrap_or_default(), None),
             Err(why) => (Vec::new(), Some(why)),
         };
-        let refused = refused.or_else(|| self.may_be_as_exclusive(name, spec).err());
+        let refused =
+            refused.or_else(|| self.may_be_as_exclusive(name, spec).err()).map(|why| why.to_string());
         let anew = before.is_none_or(|before| before.run_key != spec.run_key());
         let mut candidates = self.everybody(name, spec);
         let known = before.map_or(0, |before| before.slots());

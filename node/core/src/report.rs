@@ -296,7 +296,9 @@ impl Node {
         }
         let spec = WorkloadSpec::decode(record.body()).map_err(|e| e.to_string())?;
         let name = record.id().key.parse::<WorkloadName>().map_err(|e| e.to_string())?;
-        let Some(release) = self.release_to_run(&name, &spec)? else { return Ok(None) };
+        let Some(release) = self.release_to_run(&name, &spec).map_err(|e| e.to_string())? else {
+            return Ok(None);
+        };
         Ok(Some(Submission { name, route: spec.route, release }))
     }
 

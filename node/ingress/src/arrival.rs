@@ -25,7 +25,7 @@ pub fn admit(
         let text = format!("the request has {} headers, and {HEADERS_MAX} are allowed", parts.headers.len());
         return Err((StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE, text));
     }
-    let host = host::named(parts).map_err(|why| (StatusCode::BAD_REQUEST, why))?;
+    let host = host::named(parts).map_err(|why| (StatusCode::BAD_REQUEST, why.to_string()))?;
     if let Some(protocol) = other_protocol(parts) {
         return Err((StatusCode::NOT_IMPLEMENTED, not_served(&protocol)));
     }

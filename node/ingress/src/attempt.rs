@@ -165,7 +165,7 @@ async fn remote<M: Mesh>(
     }
     // The deadline is for the answer to begin; its end is up to the guest's own time.
     let body = body::guarded(body::from_stream(recv, Instant::now() + BODY_TIME_MAX), sending);
-    from_head(head, body).map_err(|why| CallFailure::Broken { node, why })
+    from_head(head, body).map_err(|error| CallFailure::Broken { node, why: error.to_string() })
 }
 
 async fn send_request<W: AsyncWrite + Unpin>(
@@ -290,28 +290,44 @@ pub fn wire_headers(headers: &HeaderMap) -> Vec<Header> {
         .collect()
 }
 
+/// Why the head of a request or response from a peer is invalid.
+#[derive(Debug, thiserror::Error)]
+pub enum HeadError {
+    #[error("more than {} headers", HEADERS_MAX + HEADERS_ADDED)]
+    TooManyHeaders,
+    #[error("a header's name is not well formed")]
+    HeaderName,
+    #[error("the value of the header {name} is not well formed")]
+    HeaderValue { name: HeaderName },
+    #[error("the answer has neither status nor failure")]
+    NoStatus,
+    #[error("{status} is no HTTP status")]
+    InvalidStatus { status: u16 },
+    #[error("{status} is no final status")]
+    InformationalStatus { status: StatusCode },
+}
+
 /// Headers as they came from a peer.
-pub fn from_wire_headers(headers: Vec<Header>) -> Result<HeaderMap, String> {
+pub fn from_wire_headers(headers: Vec<Header>) -> Result<HeaderMap, HeadError> {
     if headers.len() > HEADERS_MAX + HEADERS_ADDED {
-        return Err(format!("more than {} headers", HEADERS_MAX + HEADERS_ADDED));
+        return Err(HeadError::TooManyHeaders);
     }
     let mut map = HeaderMap::with_capacity(headers.len());
     for header in headers {
-        let name: HeaderName =
-            header.name.parse().map_err(|_| "a header's name is not well formed".to_owned())?;
+        let name: HeaderName = header.name.parse().map_err(|_| HeadError::HeaderName)?;
         let value = HeaderValue::from_bytes(&header.value)
-            .map_err(|_| format!("the value of the header {name} is not well formed"))?;
+            .map_err(|_| HeadError::HeaderValue { name: name.clone() })?;
         map.append(name, value);
     }
     strip_hop_headers(&mut map);
     Ok(map)
 }
 
-fn from_head(head: ResponseHead, body: IngressBody) -> Result<Response<IngressBody>, String> {
-    let status = head.status.ok_or("the answer has neither status nor failure")?;
-    let status = StatusCode::from_u16(status).map_err(|_| format!("{status} is no HTTP status"))?;
+fn from_head(head: ResponseHead, body: IngressBody) -> Result<Response<IngressBody>, HeadError> {
+    let status = head.status.ok_or(HeadError::NoStatus)?;
+    let status = StatusCode::from_u16(status).map_err(|_| HeadError::InvalidStatus { status })?;
     if status.is_informational() {
-        return Err(format!("{status} is no final status"));
+        return Err(HeadError::InformationalStatus { status });
     }
     let mut response = Response::new(body);
     *response.status_mut() = status;

@@ -12,48 +12,57 @@ use std::net::Ipv6Addr;
 /// Characters of a host that an answer repeats.
 const SHOWN_CHARS_MAX: usize = 80;
 
+/// Why a request's host is invalid.
+#[derive(Debug, thiserror::Error)]
+pub enum HostError {
+    #[error("the request has {} Host headers: send one", .count)]
+    Repeated { count: usize },
+    #[error(
+        "a request of HTTP/1.1 has a Host header, and this one has none: \
+                 add the name of the service, such as `Host: hello.mesh`"
+    )]
+    Missing,
+    #[error("a request of HTTP/1.1 has a Host header, also where its target names the host: add it")]
+    OnlyInTarget,
+    #[error("the request names no host: HTTP/2 has `:authority` for it")]
+    MissingAuthority,
+    #[error("`:authority` names {target:?}, and the Host header {header:?}: send one of them")]
+    Mismatch { target: String, header: String },
+    #[error("{place} names {shown:?}, which is no host: write a name or an address, such as hello.mesh:8080")]
+    Malformed { place: &'static str, shown: String },
+}
+
 /// The host, with its port if it was given: the target's, or else the `Host` header's. `None`
 /// where a client may name none. An error says what is wrong with the request.
-pub fn named(parts: &Parts) -> Result<Option<String>, String> {
+pub fn named(parts: &Parts) -> Result<Option<String>, HostError> {
     let headers: Vec<&HeaderValue> = parts.headers.get_all(HOST).iter().collect();
     let header = match headers[..] {
         [] => None,
         [header] => Some(well_formed("the Host header", &String::from_utf8_lossy(header.as_bytes()))?),
-        _ => return Err(format!("the request has {} Host headers: send one", headers.len())),
+        _ => return Err(HostError::Repeated { count: headers.len() }),
     };
     let target =
         parts.uri.authority().map(|authority| well_formed("the request's target", authority.as_str()));
     let target = target.transpose()?;
     match (target, header) {
-        (None, None) if parts.version == Version::HTTP_11 => {
-            Err("a request of HTTP/1.1 has a Host header, and this one has none: \
-                 add the name of the service, such as `Host: hello.mesh`"
-                .to_owned())
-        }
+        (None, None) if parts.version == Version::HTTP_11 => Err(HostError::Missing),
         // HTTP/1.1 wants the header beside an absolute target too, and then the target counts.
-        (Some(_), None) if parts.version == Version::HTTP_11 => {
-            Err("a request of HTTP/1.1 has a Host header, also where its target names the host: add it"
-                .to_owned())
-        }
-        (None, None) if parts.version == Version::HTTP_2 => {
-            Err("the request names no host: HTTP/2 has `:authority` for it".to_owned())
-        }
+        (Some(_), None) if parts.version == Version::HTTP_11 => Err(HostError::OnlyInTarget),
+        (None, None) if parts.version == Version::HTTP_2 => Err(HostError::MissingAuthority),
         (Some(target), Some(header)) if parts.version == Version::HTTP_2 && !same(&target, &header) => {
-            Err(format!("`:authority` names {target:?}, and the Host header {header:?}: send one of them"))
+            Err(HostError::Mismatch { target, header })
         }
         (target, header) => Ok(target.or(header)),
     }
 }
 
 /// A host name or an address, with or without a port; nothing at all is one too.
-fn well_formed(place: &str, text: &str) -> Result<String, String> {
+fn well_formed(place: &'static str, text: &str) -> Result<String, HostError> {
     if text.is_empty() || is_authority(text) {
         return Ok(text.strip_suffix(':').unwrap_or(text).to_owned());
     }
     let shown: String = text.chars().take(SHOWN_CHARS_MAX).collect();
-    Err(format!(
-        "{place} names {shown:?}, which is no host: write a name or an address, such as hello.mesh:8080"
-    ))
+    Err(HostError::Malformed { place, shown })
 }
 
 fn is_authority(text: &str) -> bool {
@@ -93,7 +102,7 @@ mod tests {
         for host in hosts {
             parts.headers.append(HOST, HeaderValue::from_bytes(host).unwrap());
         }
-        named(&parts)
+        named(&parts).map_err(|e| e.to_string())
     }
 
     fn found(text: &str) -> Result<Option<String>, String> {

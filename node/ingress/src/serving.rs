@@ -116,7 +116,8 @@ fn call(head: RequestHead) -> Result<HttpCall, CallFailure> {
         target: head.target,
         authority: head.authority,
         https: head.https == Some(true),
-        headers: from_wire_headers(head.headers).map_err(CallFailure::BadRequest)?,
+        headers: from_wire_headers(head.headers)
+            .map_err(|error| CallFailure::BadRequest(error.to_string()))?,
     })
 }
 

@@ -9,7 +9,7 @@ use orbweave_model::{Scheme, Server};
 use percent_encoding::percent_decode_str;
 use rustix::fs::OFlags;
 use std::fs::OpenOptions;
-use std::io::Read;
+use std::io::{self, Read};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use tokio::task::spawn_blocking;
@@ -46,6 +46,40 @@ impl Login {
     }
 }
 
+/// Why a login file cannot be used. The text contains nothing from the file.
+#[derive(Debug, thiserror::Error)]
+enum LoginFileError {
+    #[error("{name:?} is no name of a secret")]
+    InvalidName { name: String },
+    #[error("the secret {} cannot be used: {why}", .path.display())]
+    Unusable { path: PathBuf, why: FileProblem },
+}
+
+/// The problem with a login file. `format` describes the expected content.
+#[derive(Debug, thiserror::Error)]
+enum FileProblem {
+    #[error("{error}; {format}")]
+    Open { error: io::Error, format: String },
+    #[error(transparent)]
+    Metadata(io::Error),
+    #[error("it is no file")]
+    NotAFile,
+    #[error("others may read it: chmod 600")]
+    NotPrivate,
+    #[error("it has more than {} bytes", limit::SECRET_BYTES_MAX)]
+    TooLarge,
+    #[error("it is no text in UTF-8")]
+    NotUtf8,
+    #[error("{format}")]
+    Malformed { format: String },
+    #[error("it is for nobody: write `for: NAME`, or `for: *` for all workloads, into its second line")]
+    NoWorkloads,
+    #[error("its second line does not name this workload")]
+    OtherWorkload,
+    #[error("it is for another server than the manifest names")]
+    OtherServer,
+}
+
 /// The format of a file, for errors.
 fn shape(servers: &[Server]) -> String {
     let login = match servers.first().map(|server| server.scheme) {
@@ -72,49 +106,48 @@ pub(crate) async fn read((folder, name): &Secret, servers: &[Server], exit: &Exi
     let workload = exit.workload.clone();
     let read = spawn_blocking(move || read_file(&folder, &name, &servers, &workload));
     read.await.map_err(|e| e.to_string())?.map_err(|why| {
-        exit.tell(&why);
+        exit.tell(&why.to_string());
         refused
     })
 }
 
 /// An error is for the node's log, and contains nothing from the file.
-fn read_file(folder: &Path, name: &str, servers: &[Server], workload: &str) -> Result<Login, String> {
+fn read_file(folder: &Path, name: &str, servers: &[Server], workload: &str) -> Result<Login, LoginFileError> {
     // The name comes from a record, whose author may have written anything.
     if !is_plain_name(name) {
-        return Err(format!("{name:?} is no name of a secret"));
+        return Err(LoginFileError::InvalidName { name: name.to_owned() });
     }
     let path = folder.join(name);
-    let wrong = |why: &str| format!("the secret {} cannot be used: {why}", path.display());
+    let wrong = |why| LoginFileError::Unusable { path: path.clone(), why };
     // A pipe would block, and a link leads elsewhere.
     let flags = i32::try_from((OFlags::NOFOLLOW | OFlags::NONBLOCK).bits()).unwrap_or_default();
     let opened = OpenOptions::new().read(true).custom_flags(flags).open(&path);
-    let file = opened.map_err(|e| wrong(&format!("{e}; {}", shape(servers))))?;
-    let about = file.metadata().map_err(|e| wrong(&e.to_string()))?;
+    let file = opened.map_err(|error| wrong(FileProblem::Open { error, format: shape(servers) }))?;
+    let about = file.metadata().map_err(|e| wrong(FileProblem::Metadata(e)))?;
     if !about.is_file() {
-        return Err(wrong("it is no file"));
+        return Err(wrong(FileProblem::NotAFile));
     }
     if about.mode() & 0o077 != 0 {
-        return Err(wrong("others may read it: chmod 600"));
+        return Err(wrong(FileProblem::NotPrivate));
     }
     if about.len() > limit::SECRET_BYTES_MAX {
-        return Err(wrong(&format!("it has more than {} bytes", limit::SECRET_BYTES_MAX)));
+        return Err(wrong(FileProblem::TooLarge));
     }
     let mut text = String::new();
-    file.take(limit::SECRET_BYTES_MAX)
-        .read_to_string(&mut text)
-        .map_err(|_| wrong("it is no text in UTF-8"))?;
+    file.take(limit::SECRET_BYTES_MAX).read_to_string(&mut text).map_err(|_| wrong(FileProblem::NotUtf8))?;
     // Editors on Windows add a byte order mark.
     let mut lines = text.trim_start_matches('\u{feff}').lines();
-    let (login, allowed) = lines.next().and_then(of_url).ok_or_else(|| wrong(&shape(servers)))?;
+    let (login, allowed) = lines
+        .next()
+        .and_then(of_url)
+        .ok_or_else(|| wrong(FileProblem::Malformed { format: shape(servers) }))?;
     let names = lines.next().and_then(|line| line.strip_prefix("for:"));
-    let names = names.ok_or_else(|| {
-        wrong("it is for nobody: write `for: NAME`, or `for: *` for all workloads, into its second line")
-    })?;
+    let names = names.ok_or_else(|| wrong(FileProblem::NoWorkloads))?;
     if !names.split_whitespace().any(|name| name == "*" || name == workload) {
-        return Err(wrong("its second line does not name this workload"));
+        return Err(wrong(FileProblem::OtherWorkload));
     }
     if !servers.iter().all(|server| allowed.contains(server)) {
-        return Err(wrong("it is for another server than the manifest names"));
+        return Err(wrong(FileProblem::OtherServer));
     }
     Ok(Login { text: lines.collect::<Vec<_>>().join("\n"), ..login })
 }
@@ -150,7 +183,9 @@ mod tests {
     }
 
     fn asked(folder: &Path, name: &str, url: &str, who: &str) -> Result<(Option<String>, String), String> {
-        read_file(folder, name, &servers_of(url).unwrap(), who).map(|login| (login.user, login.password))
+        read_file(folder, name, &servers_of(url).unwrap(), who)
+            .map(|login| (login.user, login.password))
+            .map_err(|e| e.to_string())
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! The store of iroh-blobs, for as long as the node runs. Its index ends for good after one write
 //! that failed, as on a full disk, and then no blob can be read either: so it is opened anew.
 
+use super::error::StoreError;
 use super::sweeper::Sweeper;
 use iroh_blobs::api::blobs::BlobStatus;
 use iroh_blobs::store::fs::FsStore;
@@ -20,7 +21,7 @@ pub(super) struct LastingStore {
 }
 
 impl LastingStore {
-    pub async fn open(dir: &Path) -> Result<Self, String> {
+    pub async fn open(dir: &Path) -> Result<Self, StoreError> {
         let store = Mutex::new(load(dir).await?);
         Ok(Self { dir: dir.to_owned(), store, tried: tokio::sync::Mutex::default() })
     }
@@ -37,27 +38,27 @@ impl LastingStore {
     }
 
     /// Reopens the store if it has failed.
-    pub async fn revive(&self) -> Result<(), String> {
+    pub async fn revive(&self) -> Result<(), StoreError> {
         self.status(iroh_blobs::Hash::from_bytes([0; 32])).await.map(drop)
     }
 
     /// What the store has of a blob; it is opened anew if it has ended.
-    pub async fn status(&self, hash: iroh_blobs::Hash) -> Result<BlobStatus, String> {
+    pub async fn status(&self, hash: iroh_blobs::Hash) -> Result<BlobStatus, StoreError> {
         let store = match self.now().blobs().status(hash).await {
             Ok(status) => return Ok(status),
             Err(_) => self.opened_anew(hash).await?,
         };
-        store.blobs().status(hash).await.map_err(|e| e.to_string())
+        store.blobs().status(hash).await.map_err(StoreError::other)
     }
 
-    async fn opened_anew(&self, hash: iroh_blobs::Hash) -> Result<FsStore, String> {
+    async fn opened_anew(&self, hash: iroh_blobs::Hash) -> Result<FsStore, StoreError> {
         let mut tried = self.tried.lock().await;
         let store = self.now();
         if store.blobs().status(hash).await.is_ok() {
             return Ok(store);
         }
         if tried.is_some_and(|at| at.elapsed() < PAUSE) {
-            return Err("it ended when a write failed, and is opened anew in a moment".to_owned());
+            return Err(StoreError::Reopening);
         }
         *tried = Some(Instant::now());
         let (store, sweeper) = load(&self.dir).await?;
@@ -67,11 +68,12 @@ impl LastingStore {
     }
 }
 
-async fn load(dir: &Path) -> Result<(FsStore, Sweeper), String> {
+async fn load(dir: &Path) -> Result<(FsStore, Sweeper), StoreError> {
     let (sweeper, gc) = Sweeper::new();
     let options = Options { gc: Some(gc), ..Options::new(dir) };
     let store = FsStore::load_with_opts(dir.join("blobs.db"), options).await;
-    Ok((store.map_err(|e| format!("it cannot be opened at {}: {e:#}", dir.display()))?, sweeper))
+    let store = store.map_err(|e| StoreError::Open { dir: dir.to_owned(), cause: format!("{e:#}") })?;
+    Ok((store, sweeper))
 }
 
 #[cfg(test)]

@@ -37,12 +37,12 @@ impl BlobStore {
         &self,
         pieces: impl Stream<Item = io::Result<Bytes>> + Send + Sync + 'static,
     ) -> Result<Hash, NetError> {
-        self.store.revive().await.map_err(NetError::Blobs)?;
+        self.store.revive().await?;
         let store = self.store.now();
         let added = store.blobs().add_stream(pieces).await;
         let tag = added.temp_tag().await.map_err(|e| NetError::Blobs(e.to_string()))?;
         let hash = Hash(*tag.hash().as_bytes());
-        self.make_durable(&store, hash).await.map_err(NetError::Blobs)?;
+        self.make_durable(&store, hash).await?;
         Ok(hash)
     }
 

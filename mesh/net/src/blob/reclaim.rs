@@ -1,5 +1,6 @@
 //! Deletes blobs that are unused or damaged.
 
+use super::error::StoreError;
 use super::{BlobStore, native};
 use futures::StreamExt;
 use iroh_blobs::api::blobs::{BlobStatus, EncodedItem};
@@ -65,7 +66,7 @@ impl BlobStore {
     }
 
     /// Whether a blob is complete and matches its hash. A damaged one is deleted. The caller holds the blob's lock.
-    pub(super) async fn verify(&self, hash: Hash) -> Result<bool, String> {
+    pub(super) async fn verify(&self, hash: Hash) -> Result<bool, StoreError> {
         let BlobStatus::Complete { size } = self.store.status(native(hash)).await? else { return Ok(false) };
         if self.integrity.is_verified(hash) {
             return Ok(true);
@@ -85,7 +86,7 @@ impl BlobStore {
             || error.raw_os_error() == Some(EIO)
             || self.lacks_file(hash, size);
         if !is_damaged {
-            return Err(format!("cannot read blob {}: {error}", hash.short()));
+            return Err(StoreError::Unreadable { hash, error });
         }
         tracing::warn!(%error, "blob {} is damaged on disk; deleting it to fetch it again", hash.short());
         let last_uses = Arc::clone(&self.last_uses).lock_owned().await;
@@ -124,14 +125,14 @@ impl BlobStore {
         let suspect = std::mem::take(&mut self.integrity.findings().suspect);
         for hash in suspect {
             if let Err(error) = self.has(hash).await {
-                tracing::warn!(error, "a blob could not be verified");
+                tracing::warn!(error = error.to_string(), "a blob could not be verified");
             }
         }
         self.integrity.findings().discarded.clone()
     }
 
     /// Deletes the blobs that were neither in `live` nor used for `grace`, and returns their number.
-    pub(crate) async fn collect(&self, live: &BTreeSet<Hash>, grace: Duration) -> Result<usize, String> {
+    pub(crate) async fn collect(&self, live: &BTreeSet<Hash>, grace: Duration) -> Result<usize, StoreError> {
         let mut last_uses = Arc::clone(&self.last_uses).lock_owned().await;
         let (stored, now) = (self.list().await?, Instant::now());
         for hash in self.fetching().into_iter().chain(stored.intersection(live).copied()) {
@@ -146,19 +147,19 @@ impl BlobStore {
         let known: BTreeSet<Hash> = stored.iter().chain(live).chain(last_uses.keys()).copied().collect();
         let directory = self.options.path.data_path.clone();
         let orphans = tokio::task::spawn_blocking(move || remove_orphans(&directory, &known, grace));
-        orphans.await.map_err(|e| e.to_string())?;
+        orphans.await.map_err(StoreError::other)?;
         if !expired.is_empty() {
             self.delete(&expired, &stored, last_uses).await?;
         }
         Ok(expired.len())
     }
 
-    async fn list(&self) -> Result<BTreeSet<Hash>, String> {
+    async fn list(&self) -> Result<BTreeSet<Hash>, StoreError> {
         self.store.revive().await?;
         let store = self.store.now();
-        let hashes = store.blobs().list().hashes().await.map_err(|e| e.to_string())?;
+        let hashes = store.blobs().list().hashes().await.map_err(StoreError::other)?;
         // A store that fails meanwhile, as on a full disk, returns an empty list and no error.
-        store.blobs().status(native(Hash([0; 32]))).await.map_err(|e| e.to_string())?;
+        store.blobs().status(native(Hash([0; 32]))).await.map_err(StoreError::other)?;
         Ok(hashes.into_iter().map(|hash| Hash(*hash.as_bytes())).collect())
     }
 
@@ -167,7 +168,7 @@ impl BlobStore {
         hashes: &BTreeSet<Hash>,
         stored: &BTreeSet<Hash>,
         last_uses: OwnedMutexGuard<BTreeMap<Hash, Instant>>,
-    ) -> Result<(), String> {
+    ) -> Result<(), StoreError> {
         // A blob that is being added or fetched may enter the index after `stored` was listed.
         let others = stored.iter().chain(last_uses.keys()).filter(|hash| !hashes.contains(hash));
         let keep: HashSet<_> = others.copied().map(native).collect();

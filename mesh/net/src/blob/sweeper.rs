@@ -3,6 +3,7 @@
 //! The library deletes blobs only from its own periodic task, which calls back for the set to keep. Here the period
 //! is zero and the callback waits for a request. Its next call shows that the previous sweep has finished.
 
+use super::error::StoreError;
 use iroh_blobs::Hash;
 use iroh_blobs::store::{GcConfig, ProtectOutcome};
 use std::collections::HashSet;
@@ -52,10 +53,16 @@ impl Sweeper {
     }
 
     /// Deletes every blob that is not in `keep`, has no temporary tag and is not written during the sweep.
-    pub async fn sweep(&self, keep: HashSet<Hash>, guard: impl Send + Sync + 'static) -> Result<(), String> {
-        const STOPPED: &str = "its garbage collector stopped";
+    pub async fn sweep(
+        &self,
+        keep: HashSet<Hash>,
+        guard: impl Send + Sync + 'static,
+    ) -> Result<(), StoreError> {
         let (done, finished) = oneshot::channel();
-        self.0.send(Request { keep, done, _guard: Box::new(guard) }).await.map_err(|_| STOPPED)?;
-        finished.await.map_err(|_| STOPPED.to_owned())
+        self.0
+            .send(Request { keep, done, _guard: Box::new(guard) })
+            .await
+            .map_err(|_| StoreError::CollectorStopped)?;
+        finished.await.map_err(|_| StoreError::CollectorStopped)
     }
 }

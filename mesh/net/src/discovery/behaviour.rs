@@ -2,6 +2,7 @@
 
 use super::routing::Routing;
 use crate::counters::{Counted, Counts};
+use crate::error::NetError;
 use crate::limit::{
     GOSSIP_BYTES_MAX, LIBP2P_CONNECTIONS_MAX, LIBP2P_MEMORY_SHARE_MAX, LIBP2P_PENDING_MAX, LIBP2P_STREAMS_MAX,
 };
@@ -82,11 +83,11 @@ pub(crate) fn swarm(
     tunnels: mpsc::Sender<TcpStream>,
     with_mdns: bool,
     with_gossip: bool,
-) -> Result<Swarm<Behaviour>, String> {
+) -> Result<Swarm<Behaviour>, NetError> {
     let peer = key.public().to_peer_id();
     let mut yamux = yamux::Config::default();
     yamux.set_max_num_streams(LIBP2P_STREAMS_MAX);
-    let noise = noise::Config::new(key).map_err(|e| e.to_string())?;
+    let noise = noise::Config::new(key).map_err(setup_error)?;
     let transport = tcp::tokio::Transport::new(tcp::Config::default().nodelay(true))
         .and_then(move |stream, endpoint| divert_tunnel(stream, endpoint.is_listener(), tunnels))
         .map(move |stream, _| Counted::new(stream, counts))
@@ -98,7 +99,7 @@ pub(crate) fn swarm(
     let mdns = with_mdns
         .then(|| mdns::tokio::Behaviour::new(mdns::Config::default(), peer))
         .transpose()
-        .map_err(|e| format!("mDNS: {e}"))?;
+        .map_err(|e| setup_error(format!("mDNS: {e}")))?;
     let gossip = with_gossip.then(|| gossip(key, &names.topic)).transpose()?;
     let behaviour = Behaviour {
         routing: routing(peer, &names.kad)?,
@@ -116,6 +117,10 @@ pub(crate) fn swarm(
     };
     let config = swarm::Config::with_tokio_executor().with_idle_connection_timeout(IDLE_CONNECTION);
     Ok(Swarm::new(transport, behaviour, peer, config))
+}
+
+pub(super) fn setup_error(error: impl std::fmt::Display) -> NetError {
+    NetError::Discovery(error.to_string())
 }
 
 /// Takes incoming TLS connections away from libp2p: they are tunnels.
@@ -142,8 +147,8 @@ fn connection_limits() -> connection_limits::ConnectionLimits {
 }
 
 /// Peer routing only: no records, and no periodic traffic of its own.
-fn routing(peer: libp2p::PeerId, name: &str) -> Result<Routing, String> {
-    let protocol = StreamProtocol::try_from_owned(name.to_owned()).map_err(|e| e.to_string())?;
+fn routing(peer: libp2p::PeerId, name: &str) -> Result<Routing, NetError> {
+    let protocol = StreamProtocol::try_from_owned(name.to_owned()).map_err(setup_error)?;
     let mut config = kad::Config::new(protocol);
     config
         .set_query_timeout(QUERY_DEADLINE)
@@ -158,7 +163,7 @@ fn routing(peer: libp2p::PeerId, name: &str) -> Result<Routing, String> {
     Ok(Routing::new(peer, config))
 }
 
-fn gossip(key: &Keypair, topic: &IdentTopic) -> Result<Gossip, String> {
+fn gossip(key: &Keypair, topic: &IdentTopic) -> Result<Gossip, NetError> {
     let config = gossipsub::ConfigBuilder::default()
         .heartbeat_interval(HEARTBEAT)
         .heartbeat_initial_delay(Duration::from_secs(1))
@@ -166,12 +171,13 @@ fn gossip(key: &Keypair, topic: &IdentTopic) -> Result<Gossip, String> {
         .validate_messages()
         .max_transmit_size(GOSSIP_BYTES_MAX + GOSSIP_OVERHEAD_BYTES)
         .build()
-        .map_err(|e| e.to_string())?;
+        .map_err(setup_error)?;
     let filter = WhitelistSubscriptionFilter([topic.hash()].into());
     let mut gossip =
-        Gossip::new_with_subscription_filter(MessageAuthenticity::Signed(key.clone()), config, filter)?;
-    gossip.with_peer_score(scores(topic), PeerScoreThresholds::default())?;
-    gossip.subscribe(topic).map_err(|e| e.to_string())?;
+        Gossip::new_with_subscription_filter(MessageAuthenticity::Signed(key.clone()), config, filter)
+            .map_err(setup_error)?;
+    gossip.with_peer_score(scores(topic), PeerScoreThresholds::default()).map_err(setup_error)?;
+    gossip.subscribe(topic).map_err(setup_error)?;
     Ok(gossip)
 }
 

@@ -1,7 +1,7 @@
 //! TCP connections for tunnels, through an HTTP CONNECT proxy where the environment names one.
 
 use crate::limit::DIAL_DEADLINE;
-use crate::traversal::Failure;
+use crate::traversal::{Failure, ProxyError};
 use futures::FutureExt;
 use futures::future::select_ok;
 use http::Uri;
@@ -61,25 +61,27 @@ fn proxy_for(address: SocketAddr) -> Option<(Intercept, Uri)> {
 }
 
 async fn connect_through(proxy: Intercept, target: Uri) -> Result<TcpStream, Failure> {
+    let failed = |cause| Failure::Proxy { proxy: proxy.uri().to_string(), cause };
     if proxy.uri().scheme_str() != Some("http") {
-        return Err(Failure::Proxy(format!("{} is not supported; use an http:// proxy", proxy.uri())));
+        return Err(failed(ProxyError::UnsupportedScheme));
     }
     let mut tunnel = Tunnel::new(proxy.uri().clone(), HttpConnector::new());
     if let Some(credentials) = proxy.basic_auth() {
         tunnel = tunnel.with_auth(credentials.clone());
     }
-    let failed = |cause: &str| Failure::Proxy(format!("{} {cause}", proxy.uri()));
     match timeout(DIAL_DEADLINE, tunnel.call(target)).await {
         Ok(Ok(stream)) => Ok(stream.into_inner()),
         // hyper-util does not export its error type. Only failures of the connection have a source.
         Ok(Err(error)) => {
             Err(match std::iter::successors(error.source(), |cause| Error::source(*cause)).last() {
-                Some(cause) => failed(&format!("cannot be reached: {cause}")),
-                None if error.to_string().contains("authorization") => failed("requires credentials"),
-                None => failed("rejected the credentials or the destination"),
+                Some(cause) => failed(ProxyError::Unreachable(cause.to_string())),
+                None if error.to_string().contains("authorization") => {
+                    failed(ProxyError::CredentialsRequired)
+                }
+                None => failed(ProxyError::Rejected),
             })
         }
-        Err(_) => Err(failed("did not connect in time")),
+        Err(_) => Err(failed(ProxyError::Timeout)),
     }
 }
 

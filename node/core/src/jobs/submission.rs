@@ -92,7 +92,7 @@ impl Jobs {
         });
         let (name, release, spec, ticket) = match examined {
             Ok(examined) => examined,
-            Err(why) => return ctx.reply(id, Err(why)),
+            Err(why) => return ctx.reply(id, Err(why.to_string())),
         };
         let now = ctx.now.mono;
         let tickets = vec![Ticket::new(&ticket, &spec)];

@@ -24,7 +24,7 @@ mod voter;
 pub(crate) use holder::{NOT_LENT, OUT_OF_REACH};
 pub(crate) use memory::Loss;
 pub(crate) use stores::Tenure;
-pub(crate) use succession::{sealed_for, succeeded};
+pub(crate) use succession::{VoterChangeError, sealed_for, succeeded};
 
 use crate::context::Context;
 use crate::exclusive::Exclusive;

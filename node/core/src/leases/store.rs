@@ -21,9 +21,22 @@ const WAITING_MAX: usize = 4_096;
 const WRITE_BYTES_MAX: usize = 128 * 1024;
 
 /// Why an operation was not done.
-const NOT_HELD: &str = "its node does not hold it any more";
-const UNKNOWN: &str = "its node lost it before most of its voters answered: it may have been written";
-const TOO_LARGE: &str = "the store has no room for it: 4,096 keys of 256 bytes, 512 KiB in all";
+#[derive(Debug, thiserror::Error)]
+enum OperationError {
+    #[error("its node does not hold it any more")]
+    NotHeld,
+    /// The only case in which the operation may have been applied.
+    #[error("its node lost it before most of its voters answered: it may have been written")]
+    Indeterminate,
+    #[error("the store has no room for it: 4,096 keys of 256 bytes, 512 KiB in all")]
+    Full,
+    #[error("too much is asked for at once")]
+    ReadTooLarge,
+    #[error("{key} is no number that this can be added to")]
+    NotANumber { key: String },
+    #[error("too many operations wait for it")]
+    Overloaded,
+}
 
 /// How far a store is open.
 #[derive(Debug)]
@@ -92,7 +105,7 @@ impl Store {
     fn carry_on(
         &mut self,
         (opening, writing): (Opening, Writing),
-    ) -> Vec<(CommandId, Result<Outcome, String>)> {
+    ) -> Vec<(CommandId, Result<Outcome, OperationError>)> {
         let Writing { number, changes, answers } = writing;
         let is_same = (self.found.0, self.found.1) == opening;
         if is_same && self.found.2.checked_add(1) == Some(number) {
@@ -101,7 +114,8 @@ impl Store {
             return Vec::new();
         }
         let is_done = is_same && self.found.2 >= number;
-        let answer = |(id, outcome)| (id, if is_done { Ok(outcome) } else { Err(UNKNOWN.to_owned()) });
+        let answer =
+            |(id, outcome)| (id, if is_done { Ok(outcome) } else { Err(OperationError::Indeterminate) });
         answers.into_iter().map(answer).collect()
     }
 
@@ -111,7 +125,7 @@ impl Store {
     }
 
     /// What waits, as one write: each operation sees those before it.
-    fn next_write(&mut self, refused: &mut Vec<(CommandId, String)>) -> Writing {
+    fn next_write(&mut self, refused: &mut Vec<(CommandId, OperationError)>) -> Writing {
         let mut writing = Writing { number: self.number.saturating_add(1), ..Writing::default() };
         let mut draft = Draft { entries: &self.entries, changed: BTreeMap::new(), bytes: 0 };
         while draft.bytes < WRITE_BYTES_MAX
@@ -151,13 +165,13 @@ impl Draft<'_> {
         self.changed.get(key).map_or_else(|| self.entries.get(key), Option::as_ref)
     }
 
-    fn take(&mut self, operation: Operation) -> Result<Outcome, String> {
+    fn take(&mut self, operation: Operation) -> Result<Outcome, OperationError> {
         match operation {
             Operation::Get(keys) => {
                 let sizes = keys.iter().map(|key| self.get(key).map_or(0, Vec::len));
                 let size: usize = sizes.sum();
                 if keys.len() > KEYS_MAX || size > 2 * VAULT_BYTES_MAX {
-                    return Err("too much is asked for at once".to_owned());
+                    return Err(OperationError::ReadTooLarge);
                 }
                 self.bytes += size;
                 Ok(Outcome::Values(keys.iter().map(|key| self.get(key).cloned()).collect()))
@@ -169,16 +183,16 @@ impl Draft<'_> {
             Operation::Set(changes) => self.set(changes).map(|()| Outcome::Done),
             Operation::Add(key, delta) => {
                 let sum = number(self.get(&key)).and_then(|number| number.checked_add(delta));
-                let sum = sum.ok_or_else(|| format!("{key} is no number that this can be added to"))?;
+                let sum = sum.ok_or_else(|| OperationError::NotANumber { key: key.clone() })?;
                 self.set(vec![(key, Some(sum.to_string().into_bytes()))])?;
                 Ok(Outcome::Number(sum))
             }
         }
     }
 
-    fn set(&mut self, changes: Vec<(String, Option<Vec<u8>>)>) -> Result<(), String> {
+    fn set(&mut self, changes: Vec<(String, Option<Vec<u8>>)>) -> Result<(), OperationError> {
         if changes.len() > KEYS_MAX || changes.iter().any(|(key, _)| key.len() > KEY_BYTES_MAX) {
-            return Err(TOO_LARGE.to_owned());
+            return Err(OperationError::Full);
         }
         // What is not there need not be deleted.
         let changes: Vec<_> =
@@ -191,7 +205,7 @@ impl Draft<'_> {
         let old = old.map(|(key, value)| (key, value.len()));
         let new = next.iter().filter_map(|(key, value)| Some((key, value.as_ref()?.len())));
         if !fits(old.chain(new)) {
-            return Err(TOO_LARGE.to_owned());
+            return Err(OperationError::Full);
         }
         (self.changed, self.bytes) = (next, self.bytes + bytes);
         Ok(())
@@ -214,12 +228,12 @@ impl Leases {
         operation: Operation,
     ) {
         let Some(ballot) = self.ballot_of(ctx, &key) else {
-            return self.answer_operation(ctx, id, Err(NOT_HELD.to_owned()));
+            return self.answer_operation(ctx, id, Err(OperationError::NotHeld));
         };
         self.open_store(ctx, view, &key, ballot);
         let Some(store) = self.stores.get_mut(&key) else { return };
         if store.waiting.len() >= WAITING_MAX {
-            return self.answer_operation(ctx, id, Err("too many operations wait for it".to_owned()));
+            return self.answer_operation(ctx, id, Err(OperationError::Overloaded));
         }
         store.waiting.push_back((id, operation));
         self.write_store(ctx, &key);
@@ -242,8 +256,13 @@ impl Leases {
         self.ask_replicas(ctx, key);
     }
 
-    fn answer_operation(&mut self, ctx: &mut Context, id: CommandId, result: Result<Outcome, String>) {
-        ctx.emit(Output::Vault { id, result });
+    fn answer_operation(
+        &mut self,
+        ctx: &mut Context,
+        id: CommandId,
+        result: Result<Outcome, OperationError>,
+    ) {
+        ctx.emit(Output::Vault { id, result: result.map_err(|e| e.to_string()) });
     }
 
     /// Refuses all waiting operations. The write that was on its way may still be done.
@@ -251,10 +270,10 @@ impl Leases {
         let Some(store) = self.stores.remove(key) else { return };
         let carried = store.carried.map(|(_, writing)| writing);
         for (id, _) in store.writing.into_iter().chain(carried).flat_map(|writing| writing.answers) {
-            self.answer_operation(ctx, id, Err(UNKNOWN.to_owned()));
+            self.answer_operation(ctx, id, Err(OperationError::Indeterminate));
         }
         for (id, _) in store.waiting {
-            self.answer_operation(ctx, id, Err(NOT_HELD.to_owned()));
+            self.answer_operation(ctx, id, Err(OperationError::NotHeld));
         }
     }
 

@@ -85,6 +85,24 @@ impl Succession {
     }
 }
 
+/// Why a specification may not change a workload's voters.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum VoterChangeError {
+    #[error("{name} has a lease of {}ms, which stays: write that, or choose another name", .lease_ms)]
+    LeaseChanged { name: WorkloadName, lease_ms: u64 },
+    #[error("{name} has other voters: `orbweave voters` says which, and changes them")]
+    NotSuccessors { name: WorkloadName },
+    #[error("the voters of {name} are being changed already: wait until most of the new ones lend")]
+    InProgress { name: WorkloadName },
+    #[error(
+        "this node does not see a majority of the voters of {name}, which is needed to replace them: retry \
+                 when they are back, or run `orbweave store recover {name}` if they are lost for good"
+    )]
+    NoOldQuorum { name: WorkloadName },
+    #[error("most of the new voters of {name} are not alive, and nobody would lend it")]
+    NoNewQuorum { name: WorkloadName },
+}
+
 impl Leases {
     /// Who votes on a workload: as its specification says, or by the seals of those.
     pub fn voters(&self, name: &WorkloadName) -> Option<&Exclusive> {
@@ -148,35 +166,27 @@ impl Leases {
         after: &Exclusive,
         votes: &[(NodeId, Votes)],
         is_here: impl Fn(&NodeId) -> bool,
-    ) -> Result<(), String> {
+    ) -> Result<(), VoterChangeError> {
         let Some(before) = self.voters(name).filter(|before| *before != after) else { return Ok(()) };
         if before.lease_ms != after.lease_ms {
-            return Err(format!(
-                "{name} has a lease of {}ms, which stays: write that, or choose another name",
-                before.lease_ms
-            ));
+            return Err(VoterChangeError::LeaseChanged { name: name.clone(), lease_ms: before.lease_ms });
         }
         if *after == before.restarted_with(after.lenders().to_vec()) {
             return Ok(());
         }
         if *after != before.followed_by(after.lenders().to_vec()) {
-            return Err(format!("{name} has other voters: `orbweave voters` says which, and changes them"));
+            return Err(VoterChangeError::NotSuccessors { name: name.clone() });
         }
         if !self.is_lent_as_said(name, votes) {
-            return Err(format!(
-                "the voters of {name} are being changed already: wait until most of the new ones lend"
-            ));
+            return Err(VoterChangeError::InProgress { name: name.clone() });
         }
         // Those of before stop as soon as they hear of it, and nobody follows before most have.
         let lives = |voters: &[NodeId]| Quorum(voters).is_most(&is_here);
         if !lives(before.lenders()) {
-            return Err(format!(
-                "this node does not see a majority of the voters of {name}, which is needed to replace them: retry \
-                 when they are back, or run `orbweave store recover {name}` if they are lost for good"
-            ));
+            return Err(VoterChangeError::NoOldQuorum { name: name.clone() });
         }
         if !lives(after.lenders()) {
-            return Err(format!("most of the new voters of {name} are not alive, and nobody would lend it"));
+            return Err(VoterChangeError::NoNewQuorum { name: name.clone() });
         }
         Ok(())
     }

@@ -113,19 +113,19 @@ impl Participant {
         }
         let mut next = ledger.clone();
         if let Err(why) = self.advance(now, &mut next, local) {
-            (next.phase, next.why) = (Phase::Cancelled, Some(why));
+            (next.phase, next.why) = (Phase::Cancelled, Some(why.to_string()));
         }
         (next != *ledger).then(|| Ledger { version: ledger.version.saturating_add(1), ..next })
     }
 
-    fn advance(&mut self, now: Mono, ledger: &mut Ledger, local: &Local) -> Result<(), String> {
+    fn advance(&mut self, now: Mono, ledger: &mut Ledger, local: &Local) -> Result<(), CancelReason> {
         if self.version.is_some_and(|(seen, _)| ledger.version < seen) {
-            return Err("the old provider lost data meanwhile".to_owned());
+            return Err(CancelReason::DataLost);
         }
         let in_phase = age(&mut self.phase, (ledger.phase, ledger.freezes), now);
         let unchanged = age(&mut self.version, ledger.version, now);
         if let Some(why) = &local.failure {
-            return Err(why.clone());
+            return Err(CancelReason::Local(why.clone()));
         }
         let Some(index) = self.index(ledger) else { return self.join(ledger, local) };
         let absent = ledger.absent(&local.writers);
@@ -139,11 +139,11 @@ impl Participant {
                 if ledger.is_ready() {
                     ledger.enter(Phase::Copying);
                 } else if unchanged >= STALLED_AFTER {
-                    return Err(format!("{} did not take part", ledger.late(absent)));
+                    return Err(CancelReason::Absent { nodes: ledger.late(absent) });
                 }
             }
             Phase::Copying if unchanged >= STALLED_AFTER => {
-                return Err(format!("{} stopped copying", ledger.members[0].name));
+                return Err(CancelReason::CopyStalled { node: ledger.members[0].name.clone() });
             }
             Phase::Copying
                 if index == 0
@@ -158,7 +158,7 @@ impl Participant {
                 if ledger.is_ready() {
                     ledger.phase = Phase::Moved;
                 } else if in_phase >= FREEZE_MAX && ledger.freezes >= FREEZES_MAX {
-                    return Err(format!("{} did not copy the last writes in time", ledger.late(absent)));
+                    return Err(CancelReason::FreezeTimedOut { nodes: ledger.late(absent) });
                 } else if in_phase >= FREEZE_MAX {
                     ledger.enter(Phase::Copying);
                 }
@@ -168,16 +168,16 @@ impl Participant {
         Ok(())
     }
 
-    fn join(&self, ledger: &mut Ledger, local: &Local) -> Result<(), String> {
+    fn join(&self, ledger: &mut Ledger, local: &Local) -> Result<(), CancelReason> {
         let name = &self.me.name;
         if ledger.members.iter().any(|member| member.node == self.me.node) {
-            return Err(format!("{name} was restarted meanwhile"));
+            return Err(CancelReason::Restarted { name: name.clone() });
         }
         if local.wrote_before && ledger.phase != Phase::Gathering {
-            return Err(format!("{name} heard of it only after the copy began"));
+            return Err(CancelReason::JoinedLate { name: name.clone() });
         }
         if ledger.members.len() >= limit::MEMBERS_MAX {
-            return Err(format!("more than {} nodes run the workload", limit::MEMBERS_MAX));
+            return Err(CancelReason::TooManyMembers);
         }
         ledger.members.push(self.me.clone());
         Ok(())
@@ -186,6 +186,28 @@ impl Participant {
     fn index(&self, ledger: &Ledger) -> Option<usize> {
         ledger.members.iter().position(|member| (member.node, member.life) == (self.me.node, self.me.life))
     }
+}
+
+/// Why a participant cancels the migration.
+#[derive(Debug, thiserror::Error)]
+enum CancelReason {
+    #[error("the old provider lost data meanwhile")]
+    DataLost,
+    #[error("{} did not take part", .nodes)]
+    Absent { nodes: String },
+    #[error("{} stopped copying", .node)]
+    CopyStalled { node: String },
+    #[error("{} did not copy the last writes in time", .nodes)]
+    FreezeTimedOut { nodes: String },
+    #[error("{name} was restarted meanwhile")]
+    Restarted { name: String },
+    #[error("{name} heard of it only after the copy began")]
+    JoinedLate { name: String },
+    #[error("more than {} nodes run the workload", limit::MEMBERS_MAX)]
+    TooManyMembers,
+    /// The driver reported a failure on this node.
+    #[error("{0}")]
+    Local(String),
 }
 
 /// For how long a value has been the same.

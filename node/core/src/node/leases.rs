@@ -5,7 +5,7 @@ use crate::context::{AfterCommit, Context};
 use crate::cordon::Service;
 use crate::exclusive::Exclusive;
 use crate::leases::view::{Others, View};
-use crate::leases::{Duty, Leases, NOT_LENT, OUT_OF_REACH};
+use crate::leases::{Duty, Leases, NOT_LENT, OUT_OF_REACH, VoterChangeError};
 use crate::node::Node;
 use crate::node::voters::seen;
 use crate::node_info::NodeInfo;
@@ -146,6 +146,14 @@ impl Node {
 
     /// Whether a new specification may name these voters, and why not.
     pub fn may_be_lent_by(&self, name: &WorkloadName, after: &Exclusive) -> Result<(), String> {
+        self.check_voter_change(name, after).map_err(|e| e.to_string())
+    }
+
+    pub(super) fn check_voter_change(
+        &self,
+        name: &WorkloadName,
+        after: &Exclusive,
+    ) -> Result<(), VoterChangeError> {
         let is_here =
             |voter: &NodeId| *voter == self.ctx.me || self.membership.state(*voter) == MemberState::Alive;
         self.leases.may_be_lent_by(name, after, &self.votes_on(name), is_here)

@@ -9,7 +9,7 @@ use crate::io::Output;
 use crate::message::Message;
 use crate::protocol::body::{self, NodeBody};
 use crate::protocol::support::{has_support, with_support};
-use crate::records::{Merged, Staged, View, order};
+use crate::records::{Merged, RightsError, Staged, View, order};
 use crate::summary::Summary;
 use orbweave_model::plant::{self, Plant};
 use orbweave_model::{Hash, Namespace, NodeId, PublicKey, WorkloadName, limit};
@@ -75,7 +75,7 @@ impl Node {
             return;
         }
         if let Err(why) = self.authorise(&record) {
-            return self.on_refused(Some(author), why);
+            return self.on_refused(Some(author), why.to_string());
         }
         if self.is_of_another_zone(&record) || self.records.hold_back(&self.ctx, &record) {
             return;
@@ -110,7 +110,7 @@ impl Node {
     }
 
     /// Whether a record's author may publish it.
-    pub(super) fn authorise(&self, record: &Record) -> Result<(), String> {
+    pub(super) fn authorise(&self, record: &Record) -> Result<(), RightsError> {
         let view = View { authority: &self.authority, nodes: &self.nodes, zones: &self.zones };
         view.authorise(&self.ctx, record)
     }

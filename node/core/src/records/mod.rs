@@ -4,7 +4,7 @@
 
 mod rights;
 
-pub(crate) use rights::View;
+pub(crate) use rights::{RightsError, View};
 
 use crate::context::{AfterCommit, Context};
 use crate::io::{BatchId, Write};

@@ -65,7 +65,7 @@ impl Bench {
 
     fn refusal(&self, record: &Record) -> String {
         let view = View { authority: &self.papers.authority, nodes: &self.nodes, zones: &self.zones };
-        view.authorise(&self.ctx, record).err().unwrap_or_default()
+        view.authorise(&self.ctx, record).err().map(|error| error.to_string()).unwrap_or_default()
     }
 }
 

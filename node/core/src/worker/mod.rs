@@ -162,7 +162,7 @@ impl Worker {
         name: &WorkloadName,
         bytes: &[u8],
     ) -> Result<(), String> {
-        let (signed, ticket, spec) = view.examine_ticket(ctx, bytes)?;
+        let (signed, ticket, spec) = view.examine_ticket(ctx, bytes).map_err(|e| e.to_string())?;
         if signed != *name {
             return Err("the ticket of another job".to_owned());
         }

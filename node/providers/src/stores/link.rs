@@ -43,16 +43,29 @@ pub(super) enum Fault {
     Interrupted(String),
     /// We closed the connection because of a response, perhaps to another request. It may have been applied.
     Aborted(String),
+    /// The deadline passed. If the request was sent, it may have been applied.
+    TimedOut { was_sent: bool },
 }
 
 impl Fault {
     pub fn reason(&self) -> &str {
-        let (Self::Rejected(reason)
-        | Self::Unavailable(reason)
-        | Self::Unusable(reason)
-        | Self::Interrupted(reason)
-        | Self::Aborted(reason)) = self;
-        reason
+        match self {
+            Self::Rejected(reason)
+            | Self::Unavailable(reason)
+            | Self::Unusable(reason)
+            | Self::Interrupted(reason)
+            | Self::Aborted(reason) => reason,
+            Self::TimedOut { .. } => TIMED_OUT,
+        }
+    }
+
+    /// Reclassifies the failure of a read that precedes a write: the write was not sent, so it can be retried.
+    pub fn before_write(self) -> Self {
+        match self {
+            Self::Interrupted(reason) => Self::Unavailable(reason),
+            Self::TimedOut { .. } => Self::TimedOut { was_sent: false },
+            fault => fault,
+        }
     }
 }
 
@@ -113,7 +126,7 @@ impl<D: Dial> Link<D> {
                 Ok(connection) => (self.attempt(connection, deadline, &send).await, true),
                 Err(fault) => (Err(fault), false),
             };
-            let (reason, may_retry, is_unknown) = match result {
+            let (fault, may_retry, is_unknown) = match result {
                 Ok(response) => {
                     self.responded(Some(access));
                     return Ok(response);
@@ -126,17 +139,22 @@ impl<D: Dial> Link<D> {
                     let unknown = if access == Access::Write { MAY_BE_WRITTEN } else { "" };
                     return Err(self.error(&format!("{reason}{unknown}")));
                 }
-                Err(Fault::Unavailable(reason)) => (reason, true, false),
-                Err(Fault::Unusable(reason)) => (reason, false, false),
-                Err(Fault::Interrupted(reason)) => (reason, access == Access::Read, access == Access::Write),
+                Err(fault @ (Fault::Unavailable(_) | Fault::TimedOut { was_sent: false })) => {
+                    (fault, true, false)
+                }
+                Err(fault @ Fault::Unusable(_)) => (fault, false, false),
+                Err(fault @ (Fault::Interrupted(_) | Fault::TimedOut { was_sent: true })) => {
+                    (fault, access == Access::Read, access == Access::Write)
+                }
             };
             let now = Instant::now();
             let since = started.min(*self.state().failing_since.get_or_insert(now));
             let pause = if is_retry { RETRY_PAUSE } else { Duration::ZERO };
             if !may_retry || now + pause >= deadline || (is_retry && now >= since + RETRY_FOR) {
-                if reason != TIMED_OUT || now - started >= OUTAGE_TIMEOUT_MIN {
+                let reason = fault.reason();
+                if !matches!(fault, Fault::TimedOut { .. }) || now - started >= OUTAGE_TIMEOUT_MIN {
                     let is_refused_write = access == Access::Write && was_sent && !is_unknown;
-                    self.health.failed(&reason, is_refused_write.then_some(access));
+                    self.health.failed(reason, is_refused_write.then_some(access));
                 }
                 let unknown = if is_unknown { MAY_BE_WRITTEN } else { "" };
                 return Err(self.error(&format!("{reason}{unknown}")));
@@ -163,7 +181,7 @@ impl<D: Dial> Link<D> {
         }
         // Boxed, or every request would carry the state of a TLS handshake.
         let connected = timeout_at(deadline, Box::pin(self.connect())).await;
-        connected.map_err(|_| Fault::Unavailable(TIMED_OUT.to_owned()))?
+        connected.map_err(|_| Fault::TimedOut { was_sent: false })?
     }
 
     async fn attempt<T, F: Future<Output = Result<T, Fault>>>(
@@ -178,7 +196,7 @@ impl<D: Dial> Link<D> {
         }
         // Requests in flight keep the connection until they end.
         self.state().open.take_if(|(open, _)| Arc::ptr_eq(open, &connection));
-        timeout_at(deadline, response).await.unwrap_or_else(|_| Err(Fault::Interrupted(TIMED_OUT.to_owned())))
+        timeout_at(deadline, response).await.unwrap_or(Err(Fault::TimedOut { was_sent: true }))
     }
 
     fn current(&self) -> Option<Arc<D::Connection>> {
@@ -199,7 +217,7 @@ impl<D: Dial> Link<D> {
             return Err(fault);
         }
         let dialed = timeout(limit::STORE_CONNECT, self.dial()).await;
-        let dialed = dialed.unwrap_or_else(|_| Err(Fault::Unavailable(TIMED_OUT.to_owned()))).map(Arc::new);
+        let dialed = dialed.unwrap_or(Err(Fault::TimedOut { was_sent: false })).map(Arc::new);
         let (mut state, now) = (self.state(), Instant::now());
         state.open = dialed.clone().ok().map(|connection| (connection, now));
         state.refused = dialed.clone().err().map(|fault| (now, fault));

@@ -8,11 +8,29 @@ use crate::job::message::{JobMessage, StewardMessage, name_taken};
 use crate::job::ticket::{JobSpec, Pack};
 use crate::job::{JOBS_MAX, Kept};
 use crate::jobs::Jobs;
+use crate::jobs::tickets::TicketError;
 use crate::jobs::view::View;
 use orbweave_model::{Hash, NodeId, WorkloadName};
 use orbweave_state::record::Record;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+
+/// Why this node refuses to coordinate a job.
+#[derive(Debug, thiserror::Error)]
+enum TakeError {
+    #[error("{}", name_taken(.name))]
+    NameTaken { name: WorkloadName },
+    #[error(
+        "a job of the name {name} is over, and is not run again; what it wrote was forgotten to make room for others"
+    )]
+    Forgotten { name: WorkloadName },
+    #[error("node {} looks after {JOBS_MAX} jobs that are not over", .node.short())]
+    TooManyRunning { node: NodeId },
+    #[error("node {} remembers as many jobs as it can", .node.short())]
+    TooManyForgotten { node: NodeId },
+    #[error(transparent)]
+    Ticket(#[from] TicketError),
+}
 
 impl Jobs {
     /// Somebody hands a job over to this node as one of its stewards.
@@ -27,14 +45,14 @@ impl Jobs {
             Ok(examined) => examined,
             Err(why) => {
                 let event = Event::new(EventKind::JobRefused, "a job was refused").about(from);
-                return ctx.notify(event.because(why));
+                return ctx.notify(event.because(why.to_string()));
             }
         };
         let digest = ticket.digest();
         let answer = match self.take_job(ctx, view, from, &name, ticket, spec) {
             Ok(true) => None,
             Ok(false) => return,
-            Err(why) => Some(why),
+            Err(why) => Some(why.to_string()),
         };
         ctx.send(from, JobMessage::Taken(name, digest, answer));
     }
@@ -48,12 +66,12 @@ impl Jobs {
         name: &WorkloadName,
         ticket: Record,
         spec: Arc<JobSpec>,
-    ) -> Result<bool, String> {
+    ) -> Result<bool, TakeError> {
         if let Some(known) = self.stewarded.get_mut(name) {
             if known.identity != spec.identity(&ticket.id().author) {
                 known.is_contested = true;
                 if known.missing.is_empty() || !known.is_out_of_reach {
-                    return Err(name_taken(name));
+                    return Err(TakeError::NameTaken { name: name.clone() });
                 }
                 // It promised nothing yet, and cannot: this one may do better.
                 view.acceptable(ctx, &ticket, &spec)?;
@@ -84,9 +102,7 @@ impl Jobs {
             return Ok(false);
         }
         if self.gone.contains_key(name) {
-            return Err(format!(
-                "a job of the name {name} is over, and is not run again; what it wrote was forgotten to make room for others"
-            ));
+            return Err(TakeError::Forgotten { name: name.clone() });
         }
         let release = view.acceptable(ctx, &ticket, &spec)?;
         self.make_room_for_job(ctx, view)?;
@@ -104,17 +120,15 @@ impl Jobs {
 
     /// Forgets the job that was over first, where there are as many as may be. Its name stays taken:
     /// a steward that missed its end would have it run again.
-    fn make_room_for_job(&mut self, ctx: &mut Context, view: &View<'_>) -> Result<(), String> {
+    fn make_room_for_job(&mut self, ctx: &mut Context, view: &View<'_>) -> Result<(), TakeError> {
         if self.stewarded.len() < JOBS_MAX {
             return Ok(());
         }
         let over = self.stewarded.iter().filter(|(_, steward)| steward.is_over);
         let first = over.min_by_key(|(_, steward)| steward.ticket.hlc()).map(|(name, _)| name.clone());
-        let first = first.ok_or_else(|| {
-            format!("node {} looks after {JOBS_MAX} jobs that are not over", ctx.me.short())
-        })?;
+        let first = first.ok_or(TakeError::TooManyRunning { node: ctx.me })?;
         if self.gone.len() >= GONE_MAX {
-            return Err(format!("node {} remembers as many jobs as it can", ctx.me.short()));
+            return Err(TakeError::TooManyForgotten { node: ctx.me });
         }
         if let Some(until) = self.stewarded.get(&first).map(|steward| steward.forget_at) {
             self.persist(ctx, Kept::key(&first, "gone"), Kept::Gone(first.clone(), until));

@@ -124,7 +124,9 @@ fn voters_are_changed_one_set_after_the_other_and_keep_their_lease() {
     let (leases, name) = (&bench.members[0].leases, &bench.slot.0);
     let before = bench.exclusive(0);
     let next = before.followed_by((2..5).map(|i| bench.id(i)).collect());
-    let why = |after: &Exclusive, is_here: bool| leases.may_be_lent_by(name, after, &[], |_| is_here).err();
+    let why = |after: &Exclusive, is_here: bool| {
+        leases.may_be_lent_by(name, after, &[], |_| is_here).err().map(|error| error.to_string())
+    };
     assert_eq!(why(&before, false), None, "nothing changes");
     assert_eq!(why(&next, true), None);
     assert!(why(&next, false).unwrap().contains("does not see a majority of the voters"));

@@ -161,10 +161,7 @@ impl Bucket {
             return Ok(());
         }
         if connection.is_replicated.get().is_none() {
-            let info = self.call(connection, "INFO", &json!({}), &[]).await.map_err(|fault| match fault {
-                Fault::Interrupted(reason) => Fault::Unavailable(reason),
-                fault => fault,
-            })?;
+            let info = self.call(connection, "INFO", &json!({}), &[]).await.map_err(Fault::before_write)?;
             let replicas = info.ok().and_then(|info| info["config"]["num_replicas"].as_u64());
             let _ = connection.is_replicated.set(replicas.ok_or_else(malformed)? > 1);
         }

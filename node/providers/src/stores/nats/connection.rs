@@ -6,7 +6,7 @@
 use crate::connect::Driver;
 use crate::login::Login;
 use crate::share::Place;
-use crate::stores::link::{Dial, Fault, TIMED_OUT};
+use crate::stores::link::{Dial, Fault};
 use crate::stores::servers::{Servers, first_success};
 use async_nats::{Client, ConnectErrorKind, ConnectOptions, Event, HeaderMap, Message, ServerError};
 use bytes::Bytes;
@@ -231,7 +231,7 @@ impl Connection {
             reason = async { ended.wait_for(Option::is_some).await.ok().and_then(|reason| reason.clone()) } => {
                 Err(Fault::Interrupted(reason.unwrap_or_default()))
             }
-            () = silence => Err(Fault::Interrupted(TIMED_OUT.to_owned())),
+            () = silence => Err(Fault::TimedOut { was_sent: true }),
         }
     }
 }

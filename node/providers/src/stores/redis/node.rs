@@ -122,15 +122,12 @@ impl Node {
 
     /// Compare-and-swap without a script. The caller must be the only user of the connection.
     pub async fn swap_by_watch(&self, key: &str, was: &[u8], value: &[u8]) -> Result<bool, Fault> {
-        let before_write = |fault| match fault {
-            Fault::Interrupted(reason) => Fault::Unavailable(reason),
-            fault => fault,
-        };
         loop {
             // An earlier swap may have left a key watched.
-            self.query::<()>(&cmd("UNWATCH")).await.map_err(before_write)?;
-            self.query::<()>(cmd("WATCH").arg(key)).await.map_err(before_write)?;
-            let current: Option<Vec<u8>> = self.query(cmd("GET").arg(key)).await.map_err(before_write)?;
+            self.query::<()>(&cmd("UNWATCH")).await.map_err(Fault::before_write)?;
+            self.query::<()>(cmd("WATCH").arg(key)).await.map_err(Fault::before_write)?;
+            let current: Option<Vec<u8>> =
+                self.query(cmd("GET").arg(key)).await.map_err(Fault::before_write)?;
             if current.as_deref() != Some(was) {
                 return Ok(false);
             }
