@@ -1,6 +1,6 @@
 //! NAT traversal as Orbweave's own crates see it. Not a stable API.
 
-pub use crate::error::Failure;
+pub use crate::error::{Failure, ProxyError};
 pub use crate::join::{Attempt, JoinError, Joined, join_with_ticket as join};
 pub use crate::tunnel::proxy;
 pub use orbweave_paths::{Nat, PathKind, PeerPath, Reason};
