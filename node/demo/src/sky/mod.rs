@@ -20,10 +20,10 @@ mod tally;
 
 use super::error::DemoError;
 use super::fleet::Fleet;
-use super::interrupted;
 use super::journal::Journal;
 use super::show::{Show, now_ms};
 use crate::DemoArgs;
+use crate::signals::interrupted;
 use board::Board;
 use camera::Camera;
 use cast::{CAST, CLOUD, SATELLITE, of_tier};

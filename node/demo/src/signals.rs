@@ -1,0 +1,19 @@
+//! Detects that the user has interrupted the demo.
+
+use crate::error::DemoError;
+use tokio::signal::unix::{SignalKind, signal};
+
+/// Resolves on SIGINT, SIGTERM or SIGHUP.
+pub(crate) async fn interrupted() -> DemoError {
+    let on = |kind| signal(kind).map_err(DemoError::io("listen for signals"));
+    let (mut terminate, mut hang_up) = match (on(SignalKind::terminate()), on(SignalKind::hangup())) {
+        (Ok(terminate), Ok(hang_up)) => (terminate, hang_up),
+        (Err(error), _) | (_, Err(error)) => return error,
+    };
+    tokio::select! {
+        _ = tokio::signal::ctrl_c() => {}
+        _ = terminate.recv() => {}
+        _ = hang_up.recv() => {}
+    }
+    DemoError::Interrupted
+}
