@@ -48,3 +48,17 @@ pub fn pinned_in(crate_dir: &str, name: &str, bytes: &[u8]) -> Vec<u8> {
     assert_eq!(golden, hex, "{name} is encoded differently now: older nodes could not read it");
     bytes.to_vec()
 }
+
+/// Checks that a generated file contains `text`. `path` is relative to the root of the repository.
+///
+/// # Panics
+///
+/// If the file differs, unless `UPDATE_GOLDEN` is set: then it is rewritten.
+pub fn assert_generated(path: &str, text: &str) {
+    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(path);
+    if std::env::var_os("UPDATE_GOLDEN").is_some() {
+        std::fs::write(&file, text).unwrap_or_else(|e| panic!("{path}: {e}"));
+    }
+    let is_current = std::fs::read_to_string(file).is_ok_and(|stored| stored == text);
+    assert!(is_current, "{path} is out of date; run this test with UPDATE_GOLDEN=1 to rewrite it");
+}

@@ -10,6 +10,8 @@ pub(crate) mod node;
 mod node_flags;
 pub(crate) mod parse;
 mod quota;
+#[cfg(test)]
+mod reference;
 pub(crate) mod store;
 pub(crate) mod trust;
 mod uses;

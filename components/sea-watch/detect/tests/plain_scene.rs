@@ -14,13 +14,13 @@ fn boxes(report: &Report) -> String {
     report.targets.iter().map(line).collect()
 }
 
-/// `BLESS=1 cargo test -p sea-watch-detect` writes the file anew.
+/// `UPDATE_GOLDEN=1 cargo test -p sea-watch-detect` rewrites the file.
 #[test]
 fn the_boxes_on_the_plain_scene_are_the_committed_ones() {
     let report = detect(&scene::file(), &Settings::default()).expect("the scene is readable");
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/expected/plain-scene-boxes.txt");
     let boxes = boxes(&report);
-    if std::env::var_os("BLESS").is_some() {
+    if std::env::var_os("UPDATE_GOLDEN").is_some() {
         std::fs::write(&path, &boxes).expect("the file can be written");
     }
     let expected = std::fs::read_to_string(&path).expect("the file is committed");

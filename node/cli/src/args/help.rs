@@ -3,7 +3,7 @@
 use clap::Command;
 use std::fmt::Write;
 
-const GROUPS: &[(&str, &[&str])] = &[
+pub(super) const GROUPS: &[(&str, &[&str])] = &[
     ("Set up a mesh", &["init", "up", "ticket", "join", "down", "demo"]),
     ("Run workloads", &["deploy", "plan", "scale", "rollout", "delete", "job", "call", "sign", "push"]),
     ("Inspect workloads", &["get", "ps", "describe", "why", "logs", "events", "messages", "ui"]),

@@ -388,14 +388,7 @@ fn the_published_schemas_are_up_to_date() {
     let kinds =
         [(SchemaOf::Service, "service"), (SchemaOf::Application, "application"), (SchemaOf::Jobs, "jobs")];
     for (kind, file) in kinds {
-        let path =
-            Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../../docs/schema/{file}.v1alpha1.json"));
-        if std::env::var_os("ORBWEAVE_BLESS").is_some() {
-            std::fs::write(&path, schema_text(kind)).unwrap();
-        }
-        let published = std::fs::read_to_string(path).unwrap_or_default();
-        let command = format!("orbweave schema {file} > docs/schema/{file}.v1alpha1.json");
-        assert!(published == schema_text(kind), "write it anew: {command}");
+        orbweave_golden::assert_generated(&format!("docs/schema/{file}.v1alpha1.json"), &schema_text(kind));
     }
 }
 
