@@ -45,7 +45,7 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
     ),
     ("orbweave-ingress", &["orbweave-model", "orbweave-scheduler", "orbweave-net", "orbweave-wasm"]),
     (
-        "orbweave-store",
+        "orbweave-data",
         &[
             "orbweave-model",
             "orbweave-core",
@@ -53,6 +53,18 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
             "orbweave-wasm",
             "orbweave-providers",
             "orbweave-ingress",
+        ],
+    ),
+    ("orbweave-dir", &["orbweave-model", "orbweave-trust", "orbweave-input"]),
+    (
+        "orbweave-api",
+        &[
+            "orbweave-model",
+            "orbweave-scheduler",
+            "orbweave-core",
+            "orbweave-input",
+            "orbweave-ingress",
+            "orbweave-dir",
         ],
     ),
     (
@@ -69,7 +81,9 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
             "orbweave-providers",
             "orbweave-input",
             "orbweave-ingress",
-            "orbweave-store",
+            "orbweave-data",
+            "orbweave-dir",
+            "orbweave-api",
         ],
     ),
     (
@@ -86,7 +100,7 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
             "orbweave-wasm",
             "orbweave-input",
             "orbweave-ingress",
-            "orbweave-store",
+            "orbweave-data",
             "orbweave-host",
         ],
     ),

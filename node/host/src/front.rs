@@ -1,11 +1,9 @@
-//! The ingress over the running node: its ports, its streams, its services, its routes.
+//! The public entry points of the ingress, which take a [`NodeHandle`].
 
 use crate::driver::NodeHandle;
-use orbweave_ingress::invoke::{self, Called, Values};
+use crate::ingress;
 use orbweave_ingress::listener::{self, Door};
 use orbweave_ingress::mesh::Mesh;
-use orbweave_ingress::proxies::TrustedProxies;
-use orbweave_ingress::tls::Tls;
 use orbweave_ingress::{CallFailure, RouteTable, Traffic, serving};
 use orbweave_model::{NodeId, WorkloadName};
 use orbweave_net::{RecvStream, SendStream, StreamKind};
@@ -15,42 +13,16 @@ use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
+pub use crate::ingress::Front;
+
 /// Serves HTTP on a listener until `shutdown` is done; then requests may finish.
 pub async fn serve(handle: NodeHandle, listener: TcpListener, shutdown: impl Future<Output = ()> + Send) {
     listener::serve(handle, listener, Door::default(), shutdown).await;
 }
 
-/// The ports of a node's ingress.
-pub struct Front {
-    /// In the clear.
-    pub http: TcpListener,
-    /// With the operator's certificate, if there is one.
-    pub https: Option<(TcpListener, Tls)>,
-    /// Whose word about a client counts.
-    pub proxies: TrustedProxies,
-}
-
 /// Serves all ports until the node stops; then requests may finish.
 pub async fn serve_front(handle: NodeHandle, front: Front) {
-    let Front { http, https, proxies } = front;
-    first_routes(&handle).await;
-    let in_clear = Door { proxies: proxies.clone(), ..Door::default() };
-    let in_clear = listener::serve(handle.clone(), http, in_clear, handle.stopped());
-    let Some((https, tls)) = https else { return in_clear.await };
-    let door = Door { tls: Some(tls.acceptor()), proxies, ..Door::default() };
-    let encrypted = listener::serve(handle.clone(), https, door, handle.stopped());
-    let renewing = tokio::spawn(tls.follow());
-    tokio::join!(in_clear, encrypted);
-    renewing.abort();
-}
-
-/// Waits for the route table that the node builds from its disk. The empty table before it would yield 404.
-async fn first_routes(handle: &NodeHandle) {
-    let mut versions = handle.route_changes();
-    tokio::select! {
-        _ = versions.wait_for(|version| *version > 0) => {}
-        () = handle.stopped() => {}
-    }
+    ingress::serve_front(handle.ingress().clone(), front).await;
 }
 
 /// Serves a stream of kind `Http` or `Invoke` that a peer opened.
@@ -72,15 +44,7 @@ pub async fn call(
     wave_args: &str,
     deadline: Duration,
 ) -> Result<(String, NodeId), CallFailure> {
-    first_routes(handle).await;
-    let args = Values::Wave(wave_args.to_owned());
-    let Called { result, node } = invoke::call(handle, workload, function, &args, deadline).await?;
-    match result {
-        Values::Wave(text) => Ok((text, node)),
-        Values::Encoded(_) => {
-            Err(CallFailure::Broken { node, why: "it answered in another encoding".to_owned() })
-        }
-    }
+    ingress::call(handle.ingress(), workload, function, wave_args, deadline).await
 }
 
 /// The same with encoded values, as a component that imports the function sends them.
@@ -91,14 +55,7 @@ pub async fn call_encoded(
     params: Vec<u8>,
     deadline: Duration,
 ) -> Result<Vec<u8>, CallFailure> {
-    let args = Values::Encoded(params);
-    let Called { result, node } = invoke::call(handle, workload, function, &args, deadline).await?;
-    match result {
-        Values::Encoded(bytes) => Ok(bytes),
-        Values::Wave(_) => {
-            Err(CallFailure::Broken { node, why: "it answered in another encoding".to_owned() })
-        }
-    }
+    ingress::call_encoded(handle.ingress(), workload, function, params, deadline).await
 }
 
 impl Mesh for NodeHandle {
@@ -123,7 +80,7 @@ impl Mesh for NodeHandle {
     }
 
     async fn open(&self, peer: NodeId, kind: StreamKind) -> Result<(SendStream, RecvStream), String> {
-        self.net().open(peer, kind).await.map_err(|e| e.to_string())
+        self.ingress().open(peer, kind).await
     }
 
     fn traffic(&self) -> &Arc<Traffic> {

@@ -1,11 +1,47 @@
-//! A running node: [`driver`] gives the sans-IO node of `orbweave-core` its clock, disk, network and
-//! executor, and [`front`] opens the ingress over it. [`api`] is how people and programs ask it,
-//! [`doctor`] judges what keeps it from taking part, and [`state_dir`] is where it keeps what it
-//! must not lose.
+//! A running node: connects the sans-IO node of `orbweave-core` to the clock, the disk, the network and the
+//! WebAssembly runtime.
+//!
+//! [`driver`] starts a node and wires its parts together. A part receives only the handles that it needs, and imports
+//! only parts that are listed above it.
+//!
+//! | Part | Purpose |
+//! |---|---|
+//! | `clock`, `disk` | time and free disk space |
+//! | `storage` | the database |
+//! | [`state_dir`] | the state directory |
+//! | `inbox` | the actor's queues, and the handle that sends to them |
+//! | `view` | converts the core's reports to API types |
+//! | `journal` | recent events, guest logs and current faults |
+//! | `ingress` | the route table, the running replicas and the HTTP listeners |
+//! | `peers` | admission, addresses, and streams to other nodes |
+//! | `stores` | connects `orbweave-data` to the actor |
+//! | `secrets` | stores and replicates secrets |
+//! | `executor` | runs replicas and jobs |
+//! | `actor` | the task that owns the `Node` and carries out its outputs |
+//! | `queries` | gathers information from other nodes |
+//! | [`doctor`] | health checks, as functions of facts |
+//! | `diagnostics` | gathers those facts on a running node |
+//! | `admin` | the servers of the admin API and of other nodes' queries |
+//! | [`driver`] | startup, wiring and [`NodeHandle`](driver::NodeHandle) |
+//! | [`api`], [`front`] | the public paths of the admin API and the ingress |
 
+mod actor;
+mod admin;
 pub mod api;
+mod clock;
+mod diagnostics;
+mod disk;
 pub mod doctor;
 pub mod driver;
-mod failure;
+mod executor;
 pub mod front;
+mod inbox;
+mod ingress;
+mod journal;
+mod peers;
+mod queries;
+mod secrets;
 pub mod state_dir;
+mod storage;
+mod stores;
+mod view;

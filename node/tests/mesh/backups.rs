@@ -3,7 +3,7 @@
 use crate::support::{
     Mesh, Node, by_night, component, component_bytes, manifest, secs, turn, until, web, web_put,
 };
-use orbweave_store::archive::{Reader, Record, Writer};
+use orbweave_data::archive::{Reader, Record, Writer};
 use serde_json::{Value, json};
 use std::fs::File;
 use std::os::unix::fs::PermissionsExt;

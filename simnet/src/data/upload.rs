@@ -1,4 +1,4 @@
-//! Uploads, as `orbweave-store` performs them: register, send to a quorum, commit, and follow a change of voters.
+//! Uploads, as `orbweave-data` performs them: register, send to a quorum, commit, and follow a change of voters.
 
 use super::{Answer, Item, Step, WITHIN, Waiting, upload_id};
 use crate::cluster::Cluster;

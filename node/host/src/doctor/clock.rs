@@ -1,7 +1,7 @@
 //! This machine's clock, against those of peers and against what was written down.
 
 use super::some_of;
-use crate::api::finding::Finding;
+use orbweave_api::finding::Finding;
 use orbweave_core::trouble::{span, span_in_words};
 use orbweave_model::Wall;
 use std::path::Path;

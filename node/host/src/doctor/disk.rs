@@ -1,38 +1,16 @@
 //! The disk and the memory of a node's machine.
 
 use super::restart_with;
-use crate::api::finding::{Finding, Level};
+use orbweave_api::finding::{Finding, Level};
 use orbweave_input::words;
 use orbweave_wasm::limit::DISK_LEFT_BYTES_MIN;
-use rustix::fs::StatVfsMountFlags;
 use std::io::{self, Write};
 use std::path::Path;
 
+pub use crate::disk::{Disk, read};
+
 /// With less than this the store cannot grow by a single batch.
 const FULL_BYTES: u64 = 4 << 20;
-
-/// What a disk has.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Disk {
-    /// What may still be written.
-    pub free: u64,
-    /// How many files may still be made.
-    pub files: u64,
-    /// Whether it is mounted to be read alone.
-    pub read_only: bool,
-}
-
-/// Reads that of the disk with this folder.
-pub fn read(folder: &Path) -> io::Result<Disk> {
-    let disk = rustix::fs::statvfs(folder)?;
-    Ok(Disk {
-        // The same of a file system in memory without a bound.
-        free: if disk.f_blocks == 0 { u64::MAX } else { disk.f_bavail.saturating_mul(disk.f_frsize) },
-        // Some file systems do not count them, and say 0 of 0.
-        files: if disk.f_files == 0 { u64::MAX } else { disk.f_favail },
-        read_only: disk.f_flag.contains(StatVfsMountFlags::RDONLY),
-    })
-}
 
 fn make_room(folder: &Path) -> String {
     format!("make room: du -xh {} | sort -h | tail", folder.display())

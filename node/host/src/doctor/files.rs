@@ -1,10 +1,10 @@
 //! The files of the state directory, read and judged without changing any.
 
 use super::{clock, disk, identity};
-use crate::api::finding::Finding;
-use crate::state_dir::last_words::{self, LastWords};
-use crate::state_dir::membership::{Lack, lack};
-use crate::state_dir::{KeyFile, StateDir, StateDirError};
+use orbweave_api::finding::Finding;
+use orbweave_dir::last_words::{self, LastWords};
+use orbweave_dir::membership::{Lack, lack};
+use orbweave_dir::{KeyFile, StateDir, StateDirError};
 use orbweave_model::Wall;
 use orbweave_trust::{Authority, Certificate, CertificateError, Genesis, Strict};
 use redb::{DatabaseError, ReadOnlyDatabase};
@@ -205,7 +205,7 @@ fn store(dir: &StateDir) -> Option<Finding> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::finding::Level;
+    use orbweave_api::finding::Level;
     use orbweave_input::Failure;
     use std::os::unix::fs::PermissionsExt;
 

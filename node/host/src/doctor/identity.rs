@@ -1,6 +1,6 @@
 //! Who this node is: its key, its certificate, and whether another process is the same.
 
-use crate::api::finding::Finding;
+use orbweave_api::finding::Finding;
 use orbweave_model::{NodeId, Wall};
 use orbweave_trust::{Certificate, CertificateError};
 
@@ -73,7 +73,7 @@ pub fn no_member(dir: &str, missing: &[&str], has_key: bool) -> Finding {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::finding::Level;
+    use orbweave_api::finding::Level;
     use orbweave_model::{MeshId, PublicKey};
 
     const DAY: u64 = 86_400_000;

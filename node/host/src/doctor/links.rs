@@ -1,7 +1,7 @@
 //! The ways between this node and the others.
 
 use super::{restart_with, some_of};
-use crate::api::finding::Finding;
+use orbweave_api::finding::Finding;
 use orbweave_input::address::is_private;
 use orbweave_input::nearest;
 use orbweave_model::NodeId;
@@ -220,7 +220,7 @@ mod tests {
         );
         let command = format!("orbweave down && orbweave up -d --peer {}@IP:PORT --peer", NodeId([7; 32]));
         assert!(found.fix.unwrap().contains(&command));
-        assert_eq!(unreached(&both, 2).unwrap().level, crate::api::finding::Level::Warning);
+        assert_eq!(unreached(&both, 2).unwrap().level, orbweave_api::finding::Level::Warning);
         assert_eq!(unreached(&both, 0).unwrap().fix.unwrap().matches("--peer ").count(), 2);
     }
 

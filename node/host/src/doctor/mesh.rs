@@ -1,9 +1,9 @@
 //! What members do not agree on: versions of the program, and who has a route.
 
 use super::some_of;
-use crate::api::backend::StopReasons;
-use crate::api::finding::Finding;
-use crate::api::types::RouteConflict;
+use orbweave_api::backend::StopReasons;
+use orbweave_api::finding::Finding;
+use orbweave_api::types::RouteConflict;
 use orbweave_core::messages::{MessageOptions, Queue};
 use orbweave_input::words::bytes;
 use orbweave_model::WorkloadName;

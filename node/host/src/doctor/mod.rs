@@ -13,12 +13,11 @@ pub mod mesh;
 pub mod pairs;
 pub(crate) mod paths;
 #[doc(hidden)]
-#[doc(hidden)]
 pub mod providers;
 pub(crate) mod store_events;
 pub mod stores;
 
-use crate::api::finding::{Finding, Level};
+use orbweave_api::finding::{Finding, Level, some_of};
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
@@ -44,19 +43,6 @@ pub fn worst(findings: &[Finding]) -> Option<&Finding> {
     let wrong = findings.iter().filter(|finding| finding.level > Level::Ok);
     // Of several alike the first.
     wrong.rev().max_by_key(|finding| finding.level)
-}
-
-/// Names in a sentence: `a, b and 3 more`.
-pub(crate) fn some_of(names: &[String]) -> String {
-    const SHOWN: usize = 3;
-    match names.len() {
-        0 => "nobody".to_owned(),
-        1..=SHOWN => match names.split_last() {
-            Some((last, first)) if !first.is_empty() => format!("{} and {last}", first.join(", ")),
-            _ => names.concat(),
-        },
-        all => format!("{} and {} more", names[..SHOWN].join(", "), all - SHOWN),
-    }
 }
 
 #[cfg(test)]

@@ -1,8 +1,8 @@
 //! Pairs of live members that cannot reach each other, found by comparing the links of several nodes.
 
 use super::{restart_with, some_of};
-use crate::api::finding::Finding;
 use minicbor::{Decode, Encode};
+use orbweave_api::finding::Finding;
 use orbweave_model::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -2,8 +2,8 @@
 
 use super::links::Sight;
 use super::{restart_with, some_of};
-use crate::api::finding::Finding;
-use crate::api::paths::{Nat, NetworkView, PathKind, PathView, PeerPathView};
+use orbweave_api::finding::Finding;
+use orbweave_api::paths::{Nat, NetworkView, PathKind, PathView, PeerPathView};
 use orbweave_input::address::is_private;
 use orbweave_input::words::bytes;
 use std::net::{IpAddr, SocketAddr};
@@ -181,8 +181,8 @@ pub fn port_mapping(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::finding::Level;
-    use crate::api::paths::PathReason;
+    use orbweave_api::finding::Level;
+    use orbweave_api::paths::PathReason;
     use orbweave_model::NodeId;
     use orbweave_net::Reach;
 

@@ -1,8 +1,8 @@
 //! Findings and events about external providers that fail.
 
 use super::some_of;
-use crate::api::finding::Finding;
-use crate::api::uses::OutageView;
+use orbweave_api::finding::Finding;
+use orbweave_api::uses::OutageView;
 use orbweave_input::words;
 use orbweave_model::WorkloadName;
 use std::collections::BTreeMap;

@@ -4,10 +4,11 @@
 //! the start and the end of a change of voters, and `member-up` when voters return.
 
 use super::some_of;
-use super::stores::{self, names, subject};
-use crate::api::event::{Event, EventKind};
-use crate::api::finding::Finding;
-use crate::api::voters::{GroupView, Health, NEARLY_FULL_PERCENT, VoterView};
+use super::stores::{self, subject};
+use orbweave_api::event::{Event, EventKind};
+use orbweave_api::finding::Finding;
+use orbweave_api::voters::advice::names;
+use orbweave_api::voters::{GroupView, Health, NEARLY_FULL_PERCENT, VoterView};
 use orbweave_model::{NodeId, WorkloadName};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,8 +1,9 @@
 //! Findings about replicated data: missing copies, lost quorums, lost objects and full stores.
 
 use super::some_of;
-use crate::api::finding::{Finding, Level};
-use crate::api::voters::{GroupKind, GroupView, Health, Obstacle, UsageView, VoterState, VoterView};
+use orbweave_api::finding::{Finding, Level};
+use orbweave_api::voters::advice::{advice, names, upgrade};
+use orbweave_api::voters::{GroupKind, GroupView, Health, Obstacle, UsageView, VoterState};
 use orbweave_input::words::bytes;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -54,11 +55,6 @@ pub fn subject(group: &GroupView) -> String {
         GroupKind::Shared => format!("the store {}", group.name),
         GroupKind::Exclusive => format!("the exclusive work {}", group.name),
     }
-}
-
-/// The names of the voters that pass a test.
-pub(crate) fn names(voters: &[VoterView], test: impl Fn(&VoterView) -> bool) -> Vec<String> {
-    voters.iter().filter(|voter| test(voter)).map(|voter| voter.name.clone()).collect()
 }
 
 /// A missing copy, a lost quorum, or a copy that stays on a drained node.
@@ -128,58 +124,6 @@ fn wait(group: &GroupView) -> String {
     format!("wait for the mesh to finish copying: `orbweave voters {}` shows the progress", group.name)
 }
 
-/// How to remove an obstacle.
-pub(crate) fn advice(group: &GroupView, obstacle: Obstacle) -> String {
-    let name = &group.name;
-    let unreachable = names(&group.voters, |voter| voter.state == VoterState::Unreachable);
-    let start = (!unreachable.is_empty())
-        .then(|| format!("start {} again (`orbweave up -d` there)", some_of(&unreachable)));
-    let start_or = start.as_ref().map(|start| format!("{start}, or ")).unwrap_or_default();
-    match obstacle {
-        Obstacle::NoSpareNode => {
-            let nodes = if group.voters.len() == 1 { "until there are three" } else { "to have a spare one" };
-            let zone = if group.kind == GroupKind::Exclusive { " to the voters' zone" } else { "" };
-            format!(
-                "{start_or}add nodes{zone} {nodes}: `orbweave ticket create` here, then `orbweave join TICKET -d` there"
-            )
-        }
-        Obstacle::WaitingForVoter => {
-            format!(
-                "{start_or}wait: a spare node takes over after the delay, or immediately with: orbweave voters {name} --replace"
-            )
-        }
-        Obstacle::Maintenance => {
-            let drained = names(&group.voters, |voter| voter.drained);
-            let node = drained.first().map_or("NODE", String::as_str);
-            format!(
-                "finish the maintenance and run `orbweave uncordon {node}`, or move the data: orbweave drain {node}"
-            )
-        }
-        Obstacle::VotersTooOld => {
-            format!("{start_or}{}", upgrade(&names(&group.voters, |voter| voter.too_old)))
-        }
-        Obstacle::NoQuorum => {
-            let lost = match group.copies {
-                0 => format!(
-                    "delete the data (`orbweave delete {name} --data`), deploy again and import an export"
-                ),
-                _ => format!("rebuild from the surviving copy: orbweave store recover {name}"),
-            };
-            match start {
-                Some(start) => format!("{start}, or repair the network; if that is impossible, {lost}"),
-                None => lost,
-            }
-        }
-        Obstacle::HistoryFull => format!("deploy {} again", group.users.first().unwrap_or(&group.workload)),
-        Obstacle::Unknown => "run this command with the node's own version of orbweave".to_owned(),
-    }
-}
-
-fn upgrade(nodes: &[String]) -> String {
-    let nodes = if nodes.is_empty() { "the voters".to_owned() } else { some_of(nodes) };
-    format!("install this version on {nodes}, then run `orbweave down` there and `orbweave up -d` there")
-}
-
 /// A change of voters that is no problem in itself.
 fn progress(group: &GroupView) -> Option<Finding> {
     let change = group.change.as_ref().filter(|_| group.health == Health::Healthy)?;
@@ -231,7 +175,7 @@ pub fn old_voters(groups: &[GroupView]) -> Option<Finding> {
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
-    use crate::api::voters::{ChangeView, VoterSet};
+    use orbweave_api::voters::{ChangeView, VoterSet, VoterView};
     use orbweave_model::{Namespace, NodeId};
 
     /// A voter for each letter. An upper-case letter is an unreachable one.

@@ -5,87 +5,60 @@
 //! the next input or timeout. All that takes long happens in tasks beside it, which
 //! report back as inputs.
 
-mod actor;
-mod asking;
-mod beyond;
-mod clock;
-mod compiling;
-mod data;
-mod disk;
-mod doctor;
-mod emulation;
-mod executor;
-mod explain;
-mod gate;
+mod backend;
 mod handle;
-mod health;
-mod history;
-mod holders;
-mod jobs;
-mod journal;
-mod leases;
-mod letters;
-mod links;
-mod messaging;
-mod migration;
-#[doc(hidden)]
-pub mod network;
-mod objects;
 mod options;
-mod outages;
-mod queues;
-mod reclaim;
-mod relay;
-mod routes;
-mod secrets;
-mod shares;
-mod sky;
-mod storage;
-mod stores;
+mod parts;
 mod streams;
-mod submission;
-mod uses;
-mod view;
-mod zones;
+#[cfg(test)]
+mod tests;
 
-pub use compiling::CompileOptions;
-pub use disk::room_to_start;
-pub use emulation::LinksFile;
+/// Network options and socket helpers for the command line.
+#[doc(hidden)]
+pub mod network {
+    pub use crate::peers::network::{NetworkOptions, listen_tcp, resolve, wildcard};
+}
+
+pub use crate::disk::room_to_start;
+pub use crate::executor::CompileOptions;
+pub use crate::peers::emulation::LinksFile;
+pub use crate::storage::{Storage, StorageError};
 pub use handle::NodeHandle;
 pub use options::{Setup, UpOptions};
-pub use storage::{Storage, StorageError};
 
-use crate::api::AdminServer;
-use crate::api::types::NodeSettings;
-use crate::front::{self, Front};
-use crate::state_dir::{KeyFile, StateDir, StateDirError, random_bytes};
-use actor::{Actor, ActorInput, wall_now};
-use clock::Clock;
+use crate::actor::{Actor, ActorError};
+use crate::admin::server::AdminServer;
+use crate::clock::{Clock, wall_now};
+use crate::diagnostics::{self, monitor};
+use crate::executor::{compiling, reclaim};
+use crate::inbox::ActorHandle;
+use crate::ingress::{self, Front};
+use crate::peers::gate::NodeGate;
+use crate::peers::network::{Network, record_entries};
+use crate::storage::{StoreFile, Writer};
+use crate::stores::StoreHost;
+use crate::view::uses;
+use crate::{disk, peers, secrets};
 use futures::future::BoxFuture;
-use gate::NodeGate;
-use handle::HandleParts;
-use network::Network;
+use orbweave_api::types::NodeSettings;
 use orbweave_core::{NodeConfig, StartError, WireVersion};
+use orbweave_data::{Driver, Files, SwapPeers};
+use orbweave_dir::{KeyFile, StateDir, StateDirError, random_bytes};
 use orbweave_ingress::certificate::CertificateError;
 use orbweave_ingress::tls::Tls;
 use orbweave_model::{Now, Wall};
 use orbweave_net::{Net, NetConfig, NetError};
 use orbweave_providers::NodeProviders;
 use orbweave_state::membership::Timing;
-use orbweave_store::{Driver, Files};
 use orbweave_trust::{Genesis, GenesisError, Strict};
 use orbweave_wasm::{FileSpace, RuntimeError};
+use parts::{NodeParts, Resources};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use storage::{StoreFile, Writer};
-use stores::StoreHost;
 use tokio::net::TcpListener;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
-
-/// Inputs that wait for the node; a driver that outruns it waits in turn.
-const INBOX: usize = 4_096;
 
 /// Why the node did not come up, or ended. What was acknowledged is on the disk.
 #[derive(Debug, thiserror::Error)]
@@ -130,6 +103,15 @@ pub enum DriverError {
     /// The operating system's source of randomness.
     #[error("cannot draw random bytes: {0}")]
     Random(std::io::Error),
+}
+
+impl From<ActorError> for DriverError {
+    fn from(error: ActorError) -> Self {
+        match error {
+            ActorError::Disk => Self::Disk,
+            ActorError::Twin(began) => Self::Twin(began),
+        }
+    }
 }
 
 fn way_to_listen(error: &std::io::Error) -> &'static str {
@@ -201,8 +183,9 @@ async fn run_node(
     (provide.policy, provide.secrets, provide.folders) = (policy, dir.secrets(), folders.clone());
     let has_files = scratch_bytes != Some(0);
     provide.files = has_files.then(|| FileSpace::new(dir.files(), scratch_bytes.unwrap_or(u64::MAX)));
-    let (inbox, messages) = mpsc::channel(INBOX);
-    provide.peers = Some(Arc::new(StoreHost(inbox.clone())));
+    let (actor, receivers) = ActorHandle::new(key.node_id(), mesh);
+    let store_host = StoreHost(actor.inbox().clone());
+    provide.peers = Some(Arc::new(SwapPeers(Arc::new(store_host.clone()))));
     let keyring = secrets::Keyring::open(dir.clone(), key_again(&key));
     provide.sealed = Some(Arc::new(keyring.clone()));
     let front = Front {
@@ -235,7 +218,7 @@ async fn run_node(
         timing: Timing::default(),
         check: Arc::new(Strict),
     };
-    let mut node = storage.start_node(config, restored, now)?;
+    let mut node = storage.start_node(config, restored, now)??;
     let reclaim_after = reclaim_after.unwrap_or(reclaim::GRACE_DEFAULT);
     node.set_reclaim_after(reclaim_after);
     if let Some(delay) = replace_after {
@@ -262,57 +245,59 @@ async fn run_node(
     let now = Now { mono: clock.now(), wall: wall_now() };
     node.set_addresses(
         now,
-        network::record_entries(&network.options.advertise, network.options.fallback_port, &advertised),
+        record_entries(&network.options.advertise, network.options.fallback_port, &advertised),
     );
-    let files = Files::open(dir.objects(), disk::room_for);
-    let stores = Driver::new(StoreHost(inbox.clone()), key.node_id(), net.clone(), files);
+    let files = Files::open(dir.objects(), |folder, bytes| Ok(disk::room_for(folder, bytes)?));
+    let stores = Driver::new(store_host, key.node_id(), net.clone(), files);
     provide.mesh = Some(Arc::new(stores.clone()));
     let providers = NodeProviders::new(provide);
     let mesh_name = document.name.clone();
-    let handle = NodeHandle::new(HandleParts {
-        id: key.node_id(),
-        mesh,
+    let parts = Arc::new(NodeParts::new(Resources {
         mesh_name,
-        ports: view::ports(&options),
+        ports: options::ports(&options),
         settings: NodeSettings {
             links: links.as_ref().map(|links| links.path().to_owned()),
-            ..view::settings(&options)
+            ..options::settings(&options)
         },
         advertised,
         network,
         net: net.clone(),
-        inbox: inbox.clone(),
+        actor,
         gate: gate.clone(),
         started,
         seed: u64::from_le_bytes(random_bytes().map_err(DriverError::Random)?),
         stores: stores.clone(),
         keyring,
         providers,
-    });
+    }));
+    let handle = NodeHandle(Arc::clone(&parts));
     gate.serve_streams_for(handle.clone());
     let mesh_address = options.mesh();
     // A peer that is known only by name is dialled once the name is resolved.
     for peer in options.peers.into_iter().filter(|peer| !peer.addresses.is_empty()) {
         let input = orbweave_core::Input::Found { peer: peer.node, addresses: peer.addresses };
-        let _ = inbox.send(ActorInput::Input(input)).await;
+        parts.actor.input(input).await;
     }
     let writer = Writer::spawn(storage, store_file);
-    reclaim::start(&handle, Arc::clone(&runtime), reclaim_after);
-    let actor = Actor::new(node, handle.clone(), writer, runtime, clock).map_err(DriverError::Thread)?;
-    let ingress = tokio::spawn(front::serve_front(handle.clone(), front));
-    let port_mapping = network::start(&handle, mesh_address);
-    tokio::spawn(doctor::watch(handle.clone()));
-    tokio::spawn(outages::watch(handle.clone()));
-    tokio::spawn(secrets::watch(handle.clone()));
+    reclaim::start(parts.reclaimer(), Arc::clone(&runtime), reclaim_after);
+    let contexts = (parts.for_replicas(), parts.for_jobs());
+    let actor =
+        Actor::new(node, parts.for_actor(), writer, runtime, contexts, clock).map_err(DriverError::Thread)?;
+    let ingress = tokio::spawn(ingress::serve_front(parts.ingress.clone(), front));
+    let port_mapping = peers::network::start(&parts.network, mesh_address);
+    tokio::spawn(diagnostics::watch(parts.diagnostics.clone()));
+    tokio::spawn(monitor::stores(parts.actor.clone(), parts.events.clone(), started));
+    tokio::spawn(monitor::outages(parts.provider_queries.clone(), parts.events.clone(), parts.logs.clone()));
+    tokio::spawn(secrets::watch(parts.secrets.clone(), parts.routes.changes()));
     tokio::spawn(stores.watch());
     if let Some(links) = links {
-        tokio::spawn(links.follow(handle.clone()));
+        tokio::spawn(links.follow(parts.actor.clone(), net.clone(), parts.links_fault.clone()));
     }
     let _ = ready.send(handle);
-    let ended = actor.run(messages, events).await;
+    let ended = actor.run(receivers, events).await;
     let _ = ingress.await;
     let _ = tokio::join!(net.shutdown(), port_mapping);
-    ended
+    Ok(ended?)
 }
 
 fn listen(address: SocketAddr) -> Result<TcpListener, DriverError> {

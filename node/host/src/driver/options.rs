@@ -1,7 +1,9 @@
 //! What a node is told by whoever starts it.
 
-use super::network::NetworkOptions;
-use super::{CompileOptions, LinksFile};
+use crate::executor::CompileOptions;
+use crate::peers::emulation::LinksFile;
+use crate::peers::network::NetworkOptions;
+use orbweave_api::types::{NodeSettings, Ports};
 use orbweave_core::link_plan::LinkPlan;
 use orbweave_ingress::certificate::CertificateFiles;
 use orbweave_ingress::proxies::TrustedProxies;
@@ -84,5 +86,30 @@ impl UpOptions {
     /// Where peers reach the node (UDP and TCP).
     pub fn mesh(&self) -> SocketAddr {
         SocketAddr::new(self.listen, self.port + 1)
+    }
+}
+
+/// Where a node listens.
+pub fn ports(options: &UpOptions) -> Ports {
+    Ports {
+        http: options.http(),
+        https: options.https().map(|(address, _)| address),
+        mesh: options.mesh(),
+        admin: options.admin,
+    }
+}
+
+/// What else a node was told.
+pub fn settings(options: &UpOptions) -> NodeSettings {
+    NodeSettings {
+        zone: options.zone.clone(),
+        labels: options.labels.clone(),
+        capacity: options.capacity,
+        peers: options.peers.iter().map(|peer| peer.node).collect(),
+        mdns: options.mdns,
+        gossip: options.gossip,
+        trusted_proxies: options.proxies.0.iter().map(ToString::to_string).collect(),
+        tls_cert: options.https().map(|(_, files)| files.certificate.clone()),
+        links: None,
     }
 }

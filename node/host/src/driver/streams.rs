@@ -1,121 +1,45 @@
-//! Reconciliation streams: frames with a length before them, one task a stream.
+//! Passes each stream that a peer opens to the part that serves its kind.
 
-use super::actor::{ActorInput, Inbox, sync_frame};
-use orbweave_core::Input;
-use orbweave_core::io::SyncId;
-use orbweave_model::{NodeId, limit};
-use orbweave_net::{Net, RecvStream, SendStream, StreamKind};
-use std::collections::BTreeMap;
-use std::time::Duration;
-use tokio::sync::mpsc;
+use super::NodeHandle;
+use super::parts::NodeParts;
+use crate::admin::query_server::{self, QueryServer};
+use crate::peers::gate::{Attachment, NodeGate};
+use crate::peers::messages;
+use crate::{secrets, stores};
+use orbweave_ingress::serving;
+use orbweave_net::{IncomingStream, StreamKind};
+use std::sync::Arc;
 
-/// Frames that wait to be sent on one stream.
-const QUEUE: usize = 256;
-/// A stream on which nothing moves for this long is given up.
-const IDLE: Duration = Duration::from_secs(60);
-
-/// The open streams, by reconciliation.
-pub struct SyncStreams {
-    net: Net,
-    inbox: Inbox,
-    open: BTreeMap<SyncId, mpsc::Sender<Vec<u8>>>,
-    accepted: u64,
-}
-
-impl SyncStreams {
-    /// No stream yet.
-    pub fn new(net: Net, inbox: Inbox) -> Self {
-        Self { net, inbox, open: BTreeMap::new(), accepted: 0 }
-    }
-
-    /// Sends a frame; the first of one of ours opens its stream.
-    pub fn send(&mut self, id: SyncId, bytes: Vec<u8>) {
-        self.open.retain(|_, queue| !queue.is_closed());
-        if !id.ours && !self.open.contains_key(&id) {
-            // The peer's stream has ended meanwhile.
-            return;
-        }
-        let queue = self.open.entry(id).or_insert_with(|| {
-            let (queue, frames) = mpsc::channel(QUEUE);
-            let (net, inbox) = (self.net.clone(), self.inbox.clone());
-            tokio::spawn(async move {
-                if let Ok((send, recv)) = net.open(id.peer, StreamKind::Sync).await {
-                    carry(id, send, recv, frames, &inbox).await;
-                }
-                let _ = inbox.send(ActorInput::Input(Input::SyncClosed { id })).await;
-            });
-            queue
-        });
-        // A full queue is a peer that does not read: the stream is given up.
-        if queue.try_send(bytes).is_err() {
-            self.open.remove(&id);
-        }
-    }
-
-    /// Ends a stream once its frames are sent.
-    pub fn close(&mut self, id: SyncId) {
-        self.open.remove(&id);
-    }
-
-    /// A peer opened one.
-    pub fn accept(&mut self, peer: NodeId, send: SendStream, recv: RecvStream) {
-        self.accepted += 1;
-        let id = SyncId { peer, ours: false, number: self.accepted };
-        let (queue, frames) = mpsc::channel(QUEUE);
-        self.open.insert(id, queue);
-        let inbox = self.inbox.clone();
-        tokio::spawn(async move {
-            carry(id, send, recv, frames, &inbox).await;
-            let _ = inbox.send(ActorInput::Input(Input::SyncClosed { id })).await;
+impl NodeGate {
+    /// From now on calls and requests of peers are served by this node.
+    pub fn serve_streams_for(&self, handle: NodeHandle) {
+        let NodeHandle(parts) = handle;
+        let queries = Arc::new(parts.query_server());
+        self.attach(Attachment {
+            actor: parts.actor.clone(),
+            clock: parts.clock.clone(),
+            emulated: parts.net.emulated().cloned(),
+            take_stream: Box::new(move |stream| dispatch(&parts, &queries, stream)),
         });
     }
 }
 
-/// Moves frames both ways until both sides have finished, or nothing moves.
-async fn carry(
-    id: SyncId,
-    mut send: SendStream,
-    mut recv: RecvStream,
-    mut frames: mpsc::Receiver<Vec<u8>>,
-    inbox: &Inbox,
-) {
-    let outgoing = async {
-        while let Some(frame) = frames.recv().await {
-            let length = (frame.len() as u32).to_be_bytes();
-            send.write_all(&[&length[..], &frame].concat()).await?;
+/// Serves the stream in a new task, or returns it if the actor has to handle it.
+fn dispatch(parts: &NodeParts, queries: &Arc<QueryServer>, stream: IncomingStream) -> Option<IncomingStream> {
+    let IncomingStream { peer, kind, .. } = stream;
+    match kind {
+        StreamKind::Http | StreamKind::Invoke => {
+            tokio::spawn(serving::serve_stream(parts.ingress.clone(), peer, kind, stream.send, stream.recv))
         }
-        send.finish()
-    };
-    let incoming = async {
-        loop {
-            let mut length = [0; 4];
-            let read = tokio::time::timeout(IDLE, recv.read_exact(&mut length)).await;
-            // The end of the stream, or of our patience.
-            if !matches!(read, Ok(Ok(()))) {
-                return Ok(());
-            }
-            let length = u32::from_be_bytes(length) as usize;
-            if length > limit::SYNC_FRAME_BYTES_MAX {
-                return Err(std::io::Error::other("a sync frame above its bound"));
-            }
-            let frame = read_frame(&mut recv, length).await?;
-            if !sync_frame(inbox, id, frame).await {
-                return Ok(());
-            }
+        StreamKind::Admin => {
+            tokio::spawn(query_server::serve(Arc::clone(queries), peer, stream.send, stream.recv))
         }
+        StreamKind::Letter => tokio::spawn(messages::receive(parts.actor.inbox().clone(), peer, stream.recv)),
+        StreamKind::Secret => tokio::spawn(secrets::serve(parts.secrets.clone(), stream)),
+        StreamKind::Object => {
+            tokio::spawn(stores::serve_objects(parts.stores.clone(), peer, stream.send, stream.recv))
+        }
+        _ => return Some(stream),
     };
-    let _ = tokio::try_join!(outgoing, incoming);
-}
-
-/// Takes memory as bytes arrive, not as the peer promises them.
-async fn read_frame(recv: &mut RecvStream, length: usize) -> std::io::Result<Vec<u8>> {
-    let mut frame = Vec::new();
-    while frame.len() < length {
-        let chunk = tokio::time::timeout(IDLE, recv.read_chunk(length - frame.len()))
-            .await
-            .map_err(|_| std::io::Error::other("a sync frame that does not end"))??;
-        let Some(chunk) = chunk else { return Err(std::io::ErrorKind::UnexpectedEof.into()) };
-        frame.extend_from_slice(&chunk);
-    }
-    Ok(frame)
+    None
 }

@@ -1,0 +1,54 @@
+//! What stopping a node would put at risk: the response of `GET /v1/nodes/{id}/drain`.
+
+use serde::{Deserialize, Serialize};
+
+/// Whether a drained node can be stopped.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct DrainView {
+    /// The reasons not to stop it now. Empty if it can be stopped.
+    pub blockers: Vec<Blocker>,
+    /// Consequences of stopping it that lose neither data nor a quorum.
+    pub notes: Vec<String>,
+    /// A note may no longer apply in a few seconds: the voters may not know a new node yet, or a component is being
+    /// copied.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub may_improve: bool,
+}
+
+/// A reason not to stop a node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Blocker {
+    /// A description of the risk.
+    pub text: String,
+    /// What the operator must do. None while the mesh is resolving it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fix: Option<String>,
+}
+
+impl Blocker {
+    /// One that the mesh resolves by itself.
+    pub fn pending(text: String) -> Self {
+        Self { text, fix: None }
+    }
+
+    /// The replicas that a node still holds.
+    pub fn replicas(node: &str, count: usize) -> Self {
+        Self::pending(format!("{node} still holds {count} replica{}", if count == 1 { "" } else { "s" }))
+    }
+}
+
+/// A node's current cordon record: the response of `GET /v1/nodes/{id}/cordon`.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct CordonView {
+    /// Whether it is in service.
+    pub service: crate::types::Service,
+    /// The record's generation; 0 if there is none.
+    pub generation: u64,
+    /// When it was written, in milliseconds since 1970.
+    pub since_ms: u64,
+    /// It is drained with its copies of data kept in place.
+    pub keeps_data: bool,
+}

@@ -1,0 +1,42 @@
+//! The admin API: HTTP under `/v1` on a Unix socket that only the node's owner can
+//! open, and on loopback with a token where that was asked for.
+//!
+//! This crate has the request and response types, the [`Client`], and the [`Backend`] trait that the server in
+//! `orbweave-host` calls. The section "The admin API" of `docs/CLI.md` lists the routes.
+//!
+//! An error is `{"error": …, "fix": …}` with a status of 400 or more.
+
+pub mod backend;
+pub mod client;
+pub mod dashboard;
+#[doc(hidden)]
+pub mod drain;
+pub mod error;
+pub mod event;
+pub mod explanation;
+mod failure;
+pub mod finding;
+pub mod handshake;
+mod instance;
+pub mod job;
+pub mod line;
+pub mod log;
+pub mod message;
+mod node;
+#[doc(hidden)]
+pub mod paths;
+pub mod secret;
+pub mod sky;
+#[doc(hidden)]
+pub mod store_data;
+#[doc(hidden)]
+pub mod trust;
+pub mod types;
+pub mod uses;
+#[doc(hidden)]
+pub mod voters;
+pub mod zone;
+
+pub use backend::Backend;
+pub use client::{Client, ClientError};
+pub use error::ApiError;

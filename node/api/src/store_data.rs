@@ -1,0 +1,50 @@
+//! The contents of stores. All routes are below `/v1/store-data/{workload}` and need the full token.
+//!
+//! | route | query | body |
+//! |---|---|---|
+//! | `GET` | | responds with a [`StoreInfo`] for each store and container |
+//! | `GET /keys` | `store`, `container`, `after` | responds with a [`KeyPage`] |
+//! | `GET /value` | `store`, `container`, `key` | responds with a value or an object; 404 if there is none |
+//! | `GET /entries` | `store`, `after` | responds with an `orbweave_data::Page` |
+//! | `POST /entries` | `store` | an `orbweave_data::Page` to write |
+//! | `POST /object` | `store`, `key` | the bytes of an object to write |
+//! | `POST /deletions` | `store`, `container` | a JSON list of keys to delete |
+//!
+//! Every request is idempotent. After a 503 it can be retried; a write may or may not have been applied.
+
+use serde::{Deserialize, Serialize};
+
+/// A key-value store or a container.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct StoreInfo {
+    /// Its name in the manifest.
+    pub name: String,
+    /// Whether it is a container of objects.
+    pub container: bool,
+    /// Its limit. None if the manifest no longer names it, which makes it read-only.
+    pub bytes_max: Option<u64>,
+    /// Its approximate size, as it counts towards the limit.
+    pub bytes: u64,
+    /// The TTL of its values.
+    pub ttl_ms: Option<u64>,
+}
+
+/// Keys in ascending order.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyPage {
+    /// The keys. A page before the last may be empty.
+    pub keys: Vec<KeyInfo>,
+    /// The `after` of the next page, if there is one.
+    pub next: Option<String>,
+}
+
+/// A key, or the name of an object.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyInfo {
+    /// The key.
+    pub key: String,
+    /// The size of an object.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bytes: Option<u64>,
+}

@@ -1,0 +1,349 @@
+//! The voters of stores and exclusive work: `GET /v1/stores` and `GET /v1/stores/{workload}`.
+
+pub mod advice;
+
+use crate::client::{Client, ClientError};
+use http::StatusCode;
+use orbweave_core::durability;
+use orbweave_core::exclusive::Change;
+use orbweave_model::uses::SharedName;
+use orbweave_model::{Namespace, NodeId, WorkloadName, wire};
+use serde::{Deserialize, Serialize};
+use std::fmt;
+
+/// The fill, in percent, from which a store counts as nearly full.
+pub const NEARLY_FULL_PERCENT: u64 = 90;
+
+/// The voters of one workload and their data, as the responding node sees them.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct GroupView {
+    /// The workload, or the owner record of a shared store.
+    pub workload: WorkloadName,
+    /// The name on the command line: the workload's, or `shared:NAME`.
+    pub name: String,
+    /// Its namespace.
+    pub namespace: Namespace,
+    /// The kind of data.
+    pub kind: GroupKind,
+    /// The workload is deleted, and its data is kept. Never set for a shared store.
+    pub deleted: bool,
+    /// The workloads that use a shared store.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub users: Vec<WorkloadName>,
+    /// Identifies the current voter set.
+    pub set: VoterSet,
+    /// The current voters.
+    pub voters: Vec<VoterView>,
+    /// Voters that are alive and have all data.
+    pub copies: usize,
+    /// The number of copies to aim for.
+    pub wanted: usize,
+    /// A summary of the above.
+    pub health: Health,
+    /// The change of voters in progress.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub change: Option<ChangeView>,
+    /// Why a missing copy is not being restored, or a drained voter not replaced.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub obstacle: Option<Obstacle>,
+    /// The size of each store and container.
+    pub stores: Vec<UsageView>,
+    /// Objects that are listed, but whose bytes no voter had at the last change.
+    pub lost_objects: u64,
+}
+
+/// The id of a voter set. It is a string in JSON, because it needs 64 bits.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(into = "String", try_from = "String")]
+pub struct VoterSet(pub Change);
+
+impl From<VoterSet> for String {
+    fn from(set: VoterSet) -> Self {
+        format!("{:016x}", minicbor::decode::<u64>(&wire::encode(&set.0)).unwrap_or_default())
+    }
+}
+
+impl TryFrom<String> for VoterSet {
+    type Error = &'static str;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        let number = u64::from_str_radix(&text, 16).ok();
+        let change = number.and_then(|number| minicbor::decode(&wire::encode(&number)).ok());
+        change.map(Self).ok_or("not the id of a voter set")
+    }
+}
+
+/// The kind of data that voters hold.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum GroupKind {
+    /// A workload's key-value stores and containers.
+    Stores,
+    /// A store that the workloads of a namespace share by name.
+    Shared,
+    /// The leases and data of exclusive work.
+    Exclusive,
+}
+
+/// The health of a group, from best to worst.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Health {
+    /// It has all copies.
+    Healthy,
+    /// All voters are ready, but there are fewer than three.
+    Unreplicated,
+    /// A voter is missing, and a quorum is ready.
+    Degraded,
+    /// No quorum is ready, so operations fail.
+    Unavailable,
+}
+
+impl fmt::Display for Health {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(match self {
+            Self::Healthy => "healthy",
+            Self::Unreplicated => "unreplicated",
+            Self::Degraded => "degraded",
+            Self::Unavailable => "unavailable",
+        })
+    }
+}
+
+/// One voter.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct VoterView {
+    /// The node.
+    pub id: NodeId,
+    /// Its name, or the start of its id.
+    pub name: String,
+    /// Its zone, if known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub zone: Option<String>,
+    /// Its state.
+    pub state: VoterState,
+    /// The percentage of the data that it has, while it is copying.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub percent: Option<u8>,
+    /// It is drained.
+    pub drained: bool,
+    /// It runs a release that cannot take part in automatic replacement.
+    pub too_old: bool,
+}
+
+impl VoterView {
+    /// Its state for people: `ready`, `copying 40 %`, `unreachable, drained`.
+    pub fn state_text(&self) -> String {
+        let state = match self.state {
+            VoterState::Ready => "ready".to_owned(),
+            VoterState::Copying => format!("copying {} %", self.percent.unwrap_or(0)),
+            VoterState::Unreachable => "unreachable".to_owned(),
+            VoterState::Revoked => "revoked".to_owned(),
+        };
+        let drained = if self.drained { ", drained" } else { "" };
+        format!("{state}{drained}{}", if self.too_old { ", old release" } else { "" })
+    }
+}
+
+/// The state of a voter.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum VoterState {
+    /// It is alive and has all data.
+    Ready,
+    /// It is alive and is copying the data.
+    Copying,
+    /// It is stopped, dead or cut off.
+    Unreachable,
+    /// Its key is revoked.
+    Revoked,
+}
+
+/// A change of voters. It lasts until every live new voter has all data.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ChangeView {
+    /// The previous voters.
+    pub from: Vec<NodeId>,
+    /// The new voters.
+    pub to: Vec<VoterView>,
+    /// The switch is decided. Until then the previous voters serve.
+    pub decided: bool,
+}
+
+impl ChangeView {
+    /// The progress of the slowest new voter, in percent.
+    pub fn percent(&self) -> u8 {
+        self.to.iter().filter_map(|voter| voter.percent).min().unwrap_or(100)
+    }
+}
+
+/// Why the voters stay as they are.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Obstacle {
+    /// No other node can become a voter. Growing from one copy takes two.
+    NoSpareNode,
+    /// A voter is unreachable, and the delay before its replacement has not passed.
+    WaitingForVoter,
+    /// A voter is drained with its data kept in place.
+    Maintenance,
+    /// Too many voters run a release without automatic replacement.
+    VotersTooOld,
+    /// A majority of the voters is needed to choose new ones.
+    NoQuorum,
+    /// The history of changes is at its limit.
+    HistoryFull,
+    /// A reason that this version does not know.
+    #[serde(other)]
+    Unknown,
+}
+
+impl fmt::Display for Obstacle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(match self {
+            Self::NoSpareNode => "there is no spare node",
+            Self::WaitingForVoter => "the automatic replacement is not due yet",
+            Self::Maintenance => "a voter is drained with its data kept in place",
+            Self::VotersTooOld => "its voters run a release without automatic replacement",
+            Self::NoQuorum => "choosing new voters needs a majority of the current ones",
+            Self::HistoryFull => "its history of voter changes is full",
+            Self::Unknown => "the node reports a reason that this version does not know",
+        })
+    }
+}
+
+/// The size of one store or container.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct UsageView {
+    /// Its name in the manifest.
+    pub name: String,
+    /// It is a container of objects.
+    pub container: bool,
+    /// Keys or objects.
+    pub keys: u64,
+    /// Bytes, as they count towards the limit.
+    pub bytes: u64,
+    /// The limit. None if the manifest no longer names the store.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bytes_max: Option<u64>,
+}
+
+impl UsageView {
+    /// The percentage of the limit that is used, rounded down.
+    pub fn fill_percent(&self) -> Option<u64> {
+        self.bytes.saturating_mul(100).checked_div(self.bytes_max?)
+    }
+
+    /// Whether it has reached [`NEARLY_FULL_PERCENT`].
+    pub fn is_nearly_full(&self) -> bool {
+        self.fill_percent().is_some_and(|fill| fill >= NEARLY_FULL_PERCENT)
+    }
+}
+
+impl GroupView {
+    /// Health and progress in a few words: `degraded, 2 of 3 copies, changing voters (40 %)`.
+    pub fn summary(&self) -> String {
+        let change = self.change.as_ref().map(|change| format!(", changing voters ({} %)", change.percent()));
+        format!("{}, {} of {} copies{}", self.health, self.copies, self.wanted, change.unwrap_or_default())
+    }
+
+    /// How to remove an obstacle. The obstacle's `Display` is the reason.
+    pub fn advice(&self, obstacle: Obstacle) -> String {
+        advice::advice(self, obstacle)
+    }
+
+    /// All groups. Empty for a node of a release without this route.
+    pub async fn all(client: &Client) -> Result<Vec<Self>, ClientError> {
+        Ok(found(client.get("/v1/stores").await)?.unwrap_or_default())
+    }
+
+    /// One group. None if the workload has no voters, or the node's release lacks this route.
+    pub async fn of(client: &Client, workload: &WorkloadName) -> Result<Option<Self>, ClientError> {
+        found(client.get(&format!("/v1/stores/{workload}")).await)
+    }
+}
+
+fn found<T>(response: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
+    match response {
+        Err(ClientError::Refused(error)) if error.status == StatusCode::NOT_FOUND => Ok(None),
+        response => response.map(Some),
+    }
+}
+
+impl From<durability::GroupReport> for GroupView {
+    fn from(report: durability::GroupReport) -> Self {
+        let is_shared = SharedName::of_owner(&report.workload).is_some();
+        let voters = |voters: Vec<durability::VoterReport>| {
+            let mut voters: Vec<VoterView> = voters.into_iter().map(VoterView::from).collect();
+            voters.sort_by(|a, b| a.name.cmp(&b.name));
+            voters
+        };
+        let stores = report.stores.into_iter().map(|store| UsageView {
+            name: store.name,
+            container: store.is_container,
+            keys: store.keys,
+            bytes: store.bytes,
+            bytes_max: store.bytes_max,
+        });
+        Self {
+            name: SharedName::display_owner(&report.workload),
+            workload: report.workload,
+            namespace: report.namespace,
+            kind: match report.kind {
+                durability::GroupKind::Stores if is_shared => GroupKind::Shared,
+                durability::GroupKind::Stores => GroupKind::Stores,
+                durability::GroupKind::Exclusive => GroupKind::Exclusive,
+            },
+            deleted: report.is_deleted && !is_shared,
+            users: Vec::new(),
+            set: VoterSet(report.set),
+            voters: voters(report.voters),
+            copies: report.copies,
+            wanted: report.wanted,
+            health: match report.health {
+                durability::Health::Healthy => Health::Healthy,
+                durability::Health::Unreplicated => Health::Unreplicated,
+                durability::Health::Degraded => Health::Degraded,
+                durability::Health::Unavailable => Health::Unavailable,
+            },
+            change: report.change.map(|change| ChangeView {
+                from: change.from,
+                to: voters(change.to),
+                decided: change.is_decided,
+            }),
+            obstacle: report.obstacle.map(Obstacle::from),
+            stores: stores.collect(),
+            lost_objects: report.lost_objects,
+        }
+    }
+}
+
+impl From<durability::VoterReport> for VoterView {
+    fn from(voter: durability::VoterReport) -> Self {
+        let (state, percent) = match voter.state {
+            durability::VoterState::Ready => (VoterState::Ready, None),
+            durability::VoterState::Copying(percent) => (VoterState::Copying, Some(percent)),
+            durability::VoterState::Unreachable => (VoterState::Unreachable, None),
+            durability::VoterState::Revoked => (VoterState::Revoked, None),
+        };
+        let (drained, too_old) = (voter.is_drained, voter.is_too_old);
+        Self { id: voter.node, name: voter.name, zone: voter.zone, state, percent, drained, too_old }
+    }
+}
+
+impl From<durability::Obstacle> for Obstacle {
+    fn from(obstacle: durability::Obstacle) -> Self {
+        match obstacle {
+            durability::Obstacle::NoSpareNode => Self::NoSpareNode,
+            durability::Obstacle::WaitingForVoter => Self::WaitingForVoter,
+            durability::Obstacle::Maintenance => Self::Maintenance,
+            durability::Obstacle::VotersTooOld => Self::VotersTooOld,
+            durability::Obstacle::NoQuorum => Self::NoQuorum,
+            durability::Obstacle::HistoryFull => Self::HistoryFull,
+        }
+    }
+}

@@ -1,0 +1,62 @@
+//! Instructions for restoring a group's missing copies.
+
+use super::{GroupKind, GroupView, Obstacle, VoterState, VoterView};
+use crate::finding::some_of;
+
+/// How to remove an obstacle.
+pub fn advice(group: &GroupView, obstacle: Obstacle) -> String {
+    let name = &group.name;
+    let unreachable = names(&group.voters, |voter| voter.state == VoterState::Unreachable);
+    let start = (!unreachable.is_empty())
+        .then(|| format!("start {} again (`orbweave up -d` there)", some_of(&unreachable)));
+    let start_or = start.as_ref().map(|start| format!("{start}, or ")).unwrap_or_default();
+    match obstacle {
+        Obstacle::NoSpareNode => {
+            let nodes = if group.voters.len() == 1 { "until there are three" } else { "to have a spare one" };
+            let zone = if group.kind == GroupKind::Exclusive { " to the voters' zone" } else { "" };
+            format!(
+                "{start_or}add nodes{zone} {nodes}: `orbweave ticket create` here, then `orbweave join TICKET -d` there"
+            )
+        }
+        Obstacle::WaitingForVoter => {
+            format!(
+                "{start_or}wait: a spare node takes over after the delay, or immediately with: orbweave voters {name} --replace"
+            )
+        }
+        Obstacle::Maintenance => {
+            let drained = names(&group.voters, |voter| voter.drained);
+            let node = drained.first().map_or("NODE", String::as_str);
+            format!(
+                "finish the maintenance and run `orbweave uncordon {node}`, or move the data: orbweave drain {node}"
+            )
+        }
+        Obstacle::VotersTooOld => {
+            format!("{start_or}{}", upgrade(&names(&group.voters, |voter| voter.too_old)))
+        }
+        Obstacle::NoQuorum => {
+            let lost = match group.copies {
+                0 => format!(
+                    "delete the data (`orbweave delete {name} --data`), deploy again and import an export"
+                ),
+                _ => format!("rebuild from the surviving copy: orbweave store recover {name}"),
+            };
+            match start {
+                Some(start) => format!("{start}, or repair the network; if that is impossible, {lost}"),
+                None => lost,
+            }
+        }
+        Obstacle::HistoryFull => format!("deploy {} again", group.users.first().unwrap_or(&group.workload)),
+        Obstacle::Unknown => "run this command with the node's own version of orbweave".to_owned(),
+    }
+}
+
+/// How to upgrade the given voters.
+pub fn upgrade(nodes: &[String]) -> String {
+    let nodes = if nodes.is_empty() { "the voters".to_owned() } else { some_of(nodes) };
+    format!("install this version on {nodes}, then run `orbweave down` there and `orbweave up -d` there")
+}
+
+/// The names of the voters that pass a test.
+pub fn names(voters: &[VoterView], test: impl Fn(&VoterView) -> bool) -> Vec<String> {
+    voters.iter().filter(|voter| test(voter)).map(|voter| voter.name.clone()).collect()
+}

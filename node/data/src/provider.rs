@@ -1,0 +1,52 @@
+//! Connects this crate to `orbweave-providers`: the `mesh` provider, and the membership that provider swaps need.
+
+use crate::driver::{Driver, Host};
+use crate::keyvalue::SharedStore;
+use crate::objects::MeshContainer;
+use futures::FutureExt;
+use orbweave_core::Node;
+use orbweave_core::migration::{Member, Writers};
+use orbweave_providers::{MeshStores, Peers};
+use orbweave_wasm::{Container, Later, Store};
+use std::sync::Arc;
+use tokio::sync::oneshot;
+
+impl MeshStores for Driver {
+    fn open(&self, workload: &str, store: &str) -> Option<Arc<dyn Store>> {
+        Some(Arc::new(SharedStore::new(self, workload.parse().ok()?, store.to_owned())))
+    }
+
+    fn container(&self, workload: &str, container: &str) -> Option<Arc<dyn Container>> {
+        Some(Arc::new(MeshContainer::new(self, workload.parse().ok()?, container.to_owned())))
+    }
+}
+
+/// Identifies the nodes that take part in a provider swap.
+pub struct SwapPeers(pub Arc<dyn Host>);
+
+impl SwapPeers {
+    fn ask<T: Send + 'static>(&self, question: impl FnOnce(&Node) -> Option<T> + Send + 'static) -> Later<T> {
+        let host = Arc::clone(&self.0);
+        async move {
+            let (answer, answered) = oneshot::channel();
+            host.inspect(Box::new(move |node| drop(answer.send(question(node))))).await;
+            answered.await.ok().flatten().ok_or_else(|| "the node is stopping".to_owned())
+        }
+        .boxed()
+    }
+}
+
+impl Peers for SwapPeers {
+    fn me(&self) -> Later<Member> {
+        let host = Arc::clone(&self.0);
+        self.ask(move |node| {
+            let (life, name) = (host.incarnation().ok()?, node.name(node.id()));
+            Some(Member { node: node.id(), life, name, zone: node.zone().to_owned(), is_ready: false })
+        })
+    }
+
+    fn writers(&self, workload: &str) -> Later<Writers> {
+        let workload = workload.parse().ok();
+        self.ask(move |node| Some(node.writers(&workload?)))
+    }
+}

@@ -1,0 +1,17 @@
+//! The admin API's HTTP server, and the server of other members' queries.
+
+mod access;
+mod bind_error;
+mod codes;
+pub mod dashboard;
+mod live;
+mod metrics;
+pub mod page;
+pub mod query_server;
+pub mod routes;
+pub mod server;
+mod shared;
+mod streams;
+pub mod submission;
+#[cfg(test)]
+mod tests;

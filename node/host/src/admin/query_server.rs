@@ -1,0 +1,111 @@
+//! Serves other members' [queries](crate::peers::query) by passing each to the module for its subject.
+
+use super::routes::drain::{self, DrainQueries};
+use crate::clock::MeshClock;
+use crate::diagnostics;
+use crate::diagnostics::diagnosis::{self, LINK_LIST_BYTES_MAX};
+use crate::journal::{self, EventLog, Journal};
+use crate::peers::network::NetworkHandle;
+use crate::peers::query::{PATIENCE, REQUEST_BYTES_MAX, Request};
+use crate::queries::jobs::{self, JobQueries};
+use crate::queries::logs::tell;
+use crate::queries::replicas::{self, ReplicaQueries};
+use crate::queries::zones::{self, ZoneQueries};
+use crate::queries::{ProviderQueries, migration, outages};
+use minicbor::Encode;
+use orbweave_api::log::LogEntry;
+use orbweave_ingress::frame;
+use orbweave_model::NodeId;
+use orbweave_net::{RecvStream, SendStream};
+use std::io;
+use std::sync::Arc;
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
+
+/// Peers that read here at once. One member may take all places.
+const READERS_MAX: usize = 32;
+
+static READERS: Semaphore = Semaphore::const_new(READERS_MAX);
+
+/// The sources of the responses.
+pub struct QueryServer {
+    pub logs: Arc<Journal>,
+    pub events: EventLog,
+    pub clock: MeshClock,
+    pub network: NetworkHandle,
+    pub jobs: JobQueries,
+    pub replicas: ReplicaQueries,
+    pub zones: ZoneQueries,
+    pub providers: ProviderQueries,
+    pub drain: DrainQueries,
+}
+
+/// Answers a member that reads.
+pub async fn serve(handle: Arc<QueryServer>, peer: NodeId, mut send: SendStream, mut recv: RecvStream) {
+    if let Err(e) = answer(&handle, peer, &mut send, &mut recv).await {
+        tracing::debug!("node {} read no further: {e}", peer.short());
+        send.reset(0);
+    }
+}
+
+async fn answer(
+    handle: &QueryServer,
+    peer: NodeId,
+    send: &mut SendStream,
+    recv: &mut RecvStream,
+) -> io::Result<()> {
+    let asked = frame::read_head("a question", recv, REQUEST_BYTES_MAX);
+    let Request { what, workload, follow, node } = timeout(PATIENCE, asked).await??;
+    // Never refused for lack of a place, since a refusal identifies an older version.
+    if what == 10 {
+        let _place = timeout(PATIENCE, READERS.acquire()).await?;
+        return reply(send, diagnosis::link_list(&handle.network).await, LINK_LIST_BYTES_MAX).await;
+    }
+    if let (11, Some(drained)) = (what, node) {
+        let _place = timeout(PATIENCE, READERS.acquire()).await?;
+        let report = drain::report(&handle.drain, drained)
+            .await
+            .ok_or_else(|| io::Error::other("this node is stopping"))?;
+        return reply(send, report, drain::REPORT_BYTES_MAX).await;
+    }
+    let Ok(_place) = READERS.try_acquire() else { return frame::close_body(send, false).await };
+    match what {
+        1 => {
+            let (last, new) = handle.logs.listen(Some(&workload));
+            let notice = |beside: &LogEntry, text| Some(journal::notice(&beside.line, text));
+            tell(send, last, new, follow, |entry| entry.line.workload == workload, notice).await
+        }
+        2 => {
+            let (mut last, new) = handle.events.listen();
+            last.retain(|event| event.workload.as_ref() == Some(&workload));
+            tell(send, last, new, follow, |event| event.workload.as_ref() == Some(&workload), |_, _| None)
+                .await
+        }
+        3 => jobs::answer(&handle.jobs, send, Some(&workload)).await,
+        4 => jobs::answer(&handle.jobs, send, None).await,
+        5 => {
+            reply(
+                send,
+                diagnostics::answer(&handle.network.net, &handle.clock, peer).await,
+                REQUEST_BYTES_MAX,
+            )
+            .await
+        }
+        6 => replicas::answer(&handle.replicas, send, &workload).await,
+        7 | 8 => reply(send, zones::answer(&handle.zones, what == 8).await, zones::ANSWER_BYTES_MAX).await,
+        9 => reply(send, migration::own(&handle.providers, &workload), migration::ANSWER_BYTES_MAX).await,
+        12 | 13 => {
+            let failing = outages::own(&handle.providers, (what == 12).then_some(&workload)).await;
+            reply(send, failing, outages::RESPONSE_BYTES_MAX).await
+        }
+        _ => frame::close_body(send, false).await,
+    }
+}
+
+/// Answers with one head.
+async fn reply(send: &mut SendStream, head: impl Encode<()>, bytes_max: usize) -> io::Result<()> {
+    let head =
+        frame::head_bytes(&head, bytes_max).ok_or_else(|| io::Error::other("the answer is too long"))?;
+    timeout(PATIENCE, send.write_all(&head)).await??;
+    send.finish()
+}

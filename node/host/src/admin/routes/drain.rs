@@ -1,0 +1,315 @@
+//! Collects what stopping a node would put at risk: from this node's state, the drained node and its fellow voters.
+
+mod assess;
+
+use crate::inbox::ActorHandle;
+use crate::peers::query;
+use crate::queries::zones::{self, ZoneQueries};
+use crate::secrets::{self, SecretsHandle};
+use crate::view;
+use assess::{Facts, Reply};
+use axum::extract::{Path, State};
+use axum::routing::get;
+use axum::{Json, Router};
+use futures::future::join_all;
+use minicbor::{Decode, Encode};
+use orbweave_api::ApiError;
+use orbweave_api::drain::{CordonView, DrainView};
+use orbweave_api::types::{NodeState, NodeView, Service, ZoneState};
+use orbweave_core::durability::{RiskKind, VoterState};
+use orbweave_core::job::outcome::JobReport;
+use orbweave_core::job::ticket::JobSpec;
+use orbweave_core::messages::Way;
+use orbweave_core::{Node, cordon};
+use orbweave_ingress::frame;
+use orbweave_model::{Hash, NodeId, WorkloadName};
+use orbweave_net::Net;
+use orbweave_state::record::Record;
+use orbweave_trust::Strict;
+use std::collections::BTreeSet;
+use std::io::{self, ErrorKind};
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// The longest [`StopReport`].
+pub const REPORT_BYTES_MAX: usize = 128 * 1024;
+/// The drained node first counts the copies of its secrets, which takes up to 2 s.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
+/// Components that a report lists.
+const COMPONENTS_MAX: usize = 1_024;
+/// Jobs, and secrets, that a report names.
+const NAMES_MAX: usize = 64;
+/// Other nodes that must confirm the drain record.
+const WITNESSES_MAX: usize = 32;
+
+/// The sources of the facts about a drain.
+#[derive(Clone)]
+pub struct DrainQueries {
+    pub actor: ActorHandle,
+    pub net: Net,
+    pub secrets: SecretsHandle,
+    pub zones: ZoneQueries,
+}
+
+pub fn reading() -> Router<DrainQueries> {
+    Router::new()
+        .route("/v1/nodes/everywhere", get(everywhere))
+        .route("/v1/nodes/{id}/cordon", get(cordon_of))
+        .route("/v1/nodes/{id}/needed-by", get(needed_by))
+        .route("/v1/nodes/{id}/drain", get(drain))
+}
+
+/// A node's response to a query about a drain. Only the drained node fills in more than `generation`,
+/// `components` and `alive`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
+#[cbor(map)]
+pub struct StopReport {
+    /// Of the newest cordon record that it has for the drained node.
+    #[n(0)]
+    generation: u64,
+    #[n(1)]
+    replicas: u32,
+    #[n(2)]
+    messages: u64,
+    /// Those of the messages that no other node can take over.
+    #[n(3)]
+    stranded_messages: u64,
+    /// Unfinished jobs whose other coordinators are no majority.
+    #[n(4)]
+    running_jobs: Vec<WorkloadName>,
+    /// Finished jobs of which the same is true.
+    #[n(5)]
+    finished_jobs: Vec<WorkloadName>,
+    /// Its secrets that lack copies elsewhere: the name, the other copies, and whether waiting helps.
+    #[n(6)]
+    secrets: Vec<(String, u32, bool)>,
+    /// The components of workloads that it stores.
+    #[n(7)]
+    components: Vec<Hash>,
+    /// Some of the live members of its zone. One that has just joined may be unknown to the querying node.
+    #[n(8)]
+    alive: Option<Vec<NodeId>>,
+    /// The workloads whose data needs it, in its own view. The querying node's may be out of date.
+    #[n(9)]
+    needed_by: Option<Vec<WorkloadName>>,
+}
+
+/// This node's report on the drain of `drained`.
+pub async fn report(handle: &DrainQueries, drained: NodeId) -> Option<StopReport> {
+    let (mut report, jobs, alive) = handle
+        .actor
+        .ask(move |node| {
+            let generation = node.cordon(drained).map_or(0, |(cordon, _)| cordon.generation);
+            let alive = Some(node.alive().into_iter().take(WITNESSES_MAX).collect());
+            let mut report = StopReport { generation, alive, ..StopReport::default() };
+            if drained != node.id() {
+                return (report, Vec::new(), Vec::new());
+            }
+            report.replicas = node.workloads().iter().map(|known| node.held_of(&known.name, drained)).sum();
+            let risks = node.risks_of_stopping(drained).into_iter();
+            let blocking = risks.filter(|risk| risk.kind != RiskKind::Moving || risk.obstacle.is_none());
+            report.needed_by = Some(blocking.map(|risk| risk.workload).take(NAMES_MAX).collect());
+            for queue in node.message_queues() {
+                report.messages += queue.messages as u64;
+                report.stranded_messages += if queue.way == Way::Nowhere { queue.messages as u64 } else { 0 };
+            }
+            (report, node.jobs(None), node.alive())
+        })
+        .await?;
+    for (name, is_finished) in jobs.iter().filter_map(|job| depends_on_this_node(handle, job, &alive)) {
+        let list = if is_finished { &mut report.finished_jobs } else { &mut report.running_jobs };
+        if list.len() < NAMES_MAX {
+            list.push(name);
+        }
+    }
+    if drained == handle.actor.id() {
+        report.secrets = secrets_at_risk(handle, drained).await;
+    }
+    for component in handle.actor.ask(Node::components).await?.into_iter().take(COMPONENTS_MAX) {
+        if handle.net.has_blob(component).await.unwrap_or(false) {
+            report.components.push(component);
+        }
+    }
+    Some(report)
+}
+
+/// Those with the fewest other copies come first.
+async fn secrets_at_risk(handle: &DrainQueries, drained: NodeId) -> Vec<(String, u32, bool)> {
+    let mut risks = secrets::at_risk(&handle.secrets, drained).await;
+    risks.sort_by_key(|risk| (risk.other_copies, !risk.waiting_helps));
+    risks.into_iter().take(NAMES_MAX).map(|risk| (risk.name, risk.other_copies, risk.waiting_helps)).collect()
+}
+
+/// The job's name and whether it is finished, if its other live coordinators are no majority.
+fn depends_on_this_node(
+    handle: &DrainQueries,
+    job: &JobReport,
+    alive: &[NodeId],
+) -> Option<(WorkloadName, bool)> {
+    let ticket = Record::open(&job.ticket, handle.actor.mesh(), &Strict).ok()?;
+    let spec = JobSpec::of(&ticket).ok()?;
+    let others = spec.stewards.iter().filter(|node| **node != handle.actor.id() && alive.contains(node));
+    let is_finished = spec.cancelled || job.lots.len() >= spec.lots() as usize;
+    (others.count() < spec.majority()).then_some((ticket.id().key.parse().ok()?, is_finished))
+}
+
+/// The nodes of this zone, and those of other zones as they were last reported.
+async fn all_nodes(handle: &DrainQueries) -> Vec<NodeView> {
+    let mut nodes = handle.actor.ask(view::nodes).await.unwrap_or_default();
+    let zones = handle.actor.ask(view::zones::zones).await.unwrap_or_default();
+    for content in zones::known(&handle.zones) {
+        let is_lost = zones.iter().any(|zone| zone.name == content.zone && zone.state == ZoneState::Lost);
+        let state = |node: &NodeView| if is_lost { NodeState::Down } else { node.state };
+        nodes.extend(content.nodes.into_iter().map(|node| NodeView { state: state(&node), ..node }));
+    }
+    nodes
+}
+
+async fn everywhere(State(handle): State<DrainQueries>) -> Json<Vec<NodeView>> {
+    zones::ask(&handle.zones).await;
+    Json(all_nodes(&handle).await)
+}
+
+fn node_id(text: &str) -> Result<NodeId, ApiError> {
+    text.parse::<NodeId>().map_err(|error| ApiError::bad_request(error.to_string()))
+}
+
+fn stopping() -> ApiError {
+    ApiError::unavailable("the node is stopping")
+}
+
+async fn cordon_of(
+    State(handle): State<DrainQueries>,
+    Path(id): Path<String>,
+) -> Result<Json<CordonView>, ApiError> {
+    let id = node_id(&id)?;
+    let view = move |node: &Node| {
+        let Some((record, since)) = node.cordon(id) else { return CordonView::default() };
+        let service = match record.service {
+            cordon::Service::Open => Service::Open,
+            cordon::Service::Cordoned => Service::Cordoned,
+            cordon::Service::Drained => Service::Drained,
+        };
+        CordonView {
+            service,
+            generation: record.generation,
+            since_ms: since.0,
+            keeps_data: node.keeps_data(id),
+        }
+    };
+    handle.actor.ask(view).await.map(Json).ok_or_else(stopping)
+}
+
+/// The workloads whose data depends on a node. A previous voter is needed until its successors have the data.
+async fn needed_by(
+    State(handle): State<DrainQueries>,
+    Path(id): Path<String>,
+) -> Result<Json<Vec<WorkloadName>>, ApiError> {
+    let id = node_id(&id)?;
+    let workloads =
+        move |node: &Node| node.risks_of_stopping(id).into_iter().map(|risk| risk.workload).collect();
+    handle.actor.ask(workloads).await.map(Json).ok_or_else(stopping)
+}
+
+async fn drain(
+    State(handle): State<DrainQueries>,
+    Path(id): Path<String>,
+) -> Result<Json<DrainView>, ApiError> {
+    let id = node_id(&id)?;
+    let nodes = all_nodes(&handle).await;
+    let is_gone =
+        nodes.iter().any(|node| node.id == id && matches!(node.state, NodeState::Down | NodeState::Left));
+    let own = if is_gone { Reply::Gone } else { query(&handle, id, id).await };
+    let (mut facts, witnesses) =
+        handle.actor.ask(move |node| local_facts(node, id, own)).await.ok_or_else(stopping)?;
+    let is_open =
+        |node: &NodeView| node.state == NodeState::Alive && node.service == Service::Open && !node.scheduled;
+    let alive: Vec<NodeId> =
+        nodes.iter().filter(|node| node.state == NodeState::Alive).map(|node| node.id).collect();
+    facts.open_nodes = nodes.into_iter().filter(is_open).map(|node| (node.id, node.zone)).collect();
+    facts.secrets = match &facts.own {
+        // Another node's census may miss the drained node.
+        Reply::Report(report) => report.secrets.clone(),
+        Reply::TooOld | Reply::Gone | Reply::Silent => secrets_at_risk(&handle, id).await,
+    };
+    let view = facts.assess();
+    if !view.blockers.is_empty() {
+        return Ok(Json(view));
+    }
+    // This also finds a voter that has died and is still listed as alive.
+    let replies = join_all(witnesses.iter().map(|(witness, _)| query(&handle, *witness, id)));
+    let stores = facts.open_nodes.iter().take(WITNESSES_MAX).map(|(node, _)| query(&handle, *node, id));
+    let (replies, stores) = tokio::join!(replies, join_all(stores));
+    let sees_more = |reply: &Reply| match reply {
+        Reply::Report(report) => report.alive.iter().flatten().any(|node| !alive.contains(node)),
+        Reply::TooOld | Reply::Gone | Reply::Silent => false,
+    };
+    facts.misses_nodes = replies.iter().chain(&stores).chain([&facts.own]).any(sees_more);
+    // If a node could not be queried, it may have any component.
+    if facts.open_nodes.len() <= WITNESSES_MAX {
+        let lists = stores.into_iter().map(|reply| match reply {
+            Reply::Report(report) => Some(report.components),
+            Reply::TooOld | Reply::Gone | Reply::Silent => None,
+        });
+        facts.components_elsewhere = lists.collect::<Option<Vec<_>>>().map(|lists| lists.concat());
+    }
+    facts.witnesses = witnesses.into_iter().map(|(_, name)| name).zip(replies).collect();
+    Ok(Json(facts.assess()))
+}
+
+/// The facts that need no query, and the nodes that must confirm the drain record.
+fn local_facts(node: &Node, id: NodeId, own: Reply) -> (Facts, Vec<(NodeId, String)>) {
+    let risks = node.risks_of_stopping(id);
+    let mut groups = node.voter_groups();
+    groups.retain(|group| {
+        group.voters.iter().any(|voter| voter.node == id)
+            || risks.iter().any(|risk| risk.workload == group.workload)
+    });
+    let voters = groups.iter().flat_map(|group| &group.voters);
+    let live = voters.filter(|voter| matches!(voter.state, VoterState::Ready | VoterState::Copying(_)));
+    let mut witnesses: BTreeSet<NodeId> = live.map(|voter| voter.node).collect();
+    let is_other = |other: &NodeId| *other != id && *other != node.id();
+    if id == node.id() {
+        // Otherwise the record could exist on the drained node alone.
+        witnesses
+            .extend(node.alive().into_iter().find(|other| is_other(other) && !node.is_scheduled(*other)));
+    }
+    let witnesses = witnesses.into_iter().filter(is_other).take(WITNESSES_MAX);
+    let facts = Facts {
+        node: id,
+        name: node.name(id),
+        generation: node.cordon(id).map_or(0, |(cordon, _)| cordon.generation),
+        is_drained: node.service(id) == cordon::Service::Drained,
+        keeps_data: node.keeps_data(id),
+        risks,
+        groups,
+        secrets: Vec::new(),
+        components_elsewhere: None,
+        open_nodes: Vec::new(),
+        misses_nodes: false,
+        own,
+        witnesses: Vec::new(),
+    };
+    (facts, witnesses.map(|witness| (witness, node.name(witness))).collect())
+}
+
+async fn query(handle: &DrainQueries, node: NodeId, drained: NodeId) -> Reply {
+    if node == handle.actor.id() {
+        return report(handle, drained).await.map_or(Reply::Silent, Reply::Report);
+    }
+    match timeout(QUERY_TIMEOUT, ask_drain(&handle.net, node, drained)).await {
+        Ok(Ok(report)) => Reply::Report(report),
+        // An older version responds with an abort marker, which is not a valid head.
+        Ok(Err(error)) if error.kind() == ErrorKind::InvalidData => Reply::TooOld,
+        Ok(Err(_)) | Err(_) => Reply::Silent,
+    }
+}
+
+/// Queries a node for its report on the drain of `drained`.
+async fn ask_drain(net: &Net, node: NodeId, drained: NodeId) -> io::Result<StopReport> {
+    let workload = "all".parse().map_err(io::Error::other)?;
+    let mut recv =
+        query::open(net, node, &query::Request { what: 11, workload, follow: false, node: Some(drained) })
+            .await?;
+    frame::read_sole_head("a node's report on a drain", &mut recv, REPORT_BYTES_MAX).await
+}

@@ -1,0 +1,48 @@
+//! Admin routes that are not part of the `Backend` trait. Each group has its own state.
+
+pub mod drain;
+mod store_data;
+mod trust;
+mod voters;
+
+use crate::clock::MeshClock;
+use crate::inbox::ActorHandle;
+use crate::queries::{ProviderQueries, outages};
+use crate::view;
+use axum::Json;
+use axum::extract::{Path, State};
+use axum::routing::get;
+use drain::DrainQueries;
+use orbweave_api::ApiError;
+use orbweave_api::backend::{Routes, StopReasons};
+use orbweave_api::uses::OutageView;
+use orbweave_data::Driver;
+use orbweave_model::WorkloadName;
+use store_data::StoreAccess;
+
+/// Builds the routes.
+pub fn of(drain: &DrainQueries, providers: &ProviderQueries, stores: &Driver, clock: &MeshClock) -> Routes {
+    let actor = &drain.actor;
+    let reading = voters::reading()
+        .route("/v1/stopped", get(stopped))
+        .with_state(actor.clone())
+        .merge(drain::reading().with_state(drain.clone()))
+        .merge(trust::reading(actor.clone(), clock.clone(), drain.secrets.clone()))
+        .route("/v1/workloads/{name}/outages", get(failing_providers).with_state(providers.clone()));
+    let access = StoreAccess { actor: actor.clone(), stores: stores.clone() };
+    Routes { reading, changing: store_data::changing().with_state(access) }
+}
+
+async fn failing_providers(
+    State(handle): State<ProviderQueries>,
+    Path(name): Path<String>,
+) -> Result<Json<Vec<OutageView>>, ApiError> {
+    let name = name.parse::<WorkloadName>().map_err(|error| ApiError::bad_request(error.to_string()))?;
+    let (own, others) =
+        tokio::join!(outages::own(&handle, Some(&name)), outages::elsewhere(&handle, Some(&name)));
+    Ok(Json([own, others].concat()))
+}
+
+async fn stopped(State(actor): State<ActorHandle>) -> Json<StopReasons> {
+    Json(actor.ask(view::stop_reasons).await.unwrap_or_default())
+}

@@ -1,0 +1,265 @@
+//! The contents of stores. [`orbweave_api::store_data`] describes the routes.
+
+use crate::inbox::ActorHandle;
+use axum::body::Body;
+use axum::extract::rejection::{BytesRejection, JsonRejection};
+use axum::extract::{DefaultBodyLimit, FromRequestParts, Path, Query};
+use axum::routing::{get, post};
+use axum::{Json, Router};
+use bytes::Bytes;
+use futures::{StreamExt, TryStreamExt, stream};
+use http::request::Parts;
+use orbweave_api::ApiError;
+use orbweave_api::store_data::{KeyInfo, KeyPage, StoreInfo};
+use orbweave_core::Node;
+use orbweave_core::durability::StoreError;
+use orbweave_core::migration::LEDGERS;
+use orbweave_core::register::{KEY_BYTES_MAX, STORE_BYTES};
+use orbweave_core::workload::{WorkloadOptions, WorkloadSpec};
+use orbweave_data::{Driver, MeshContainer, Page, SharedStore};
+use orbweave_model::WorkloadName;
+use orbweave_model::uses::SharedName;
+use serde::Deserialize;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Mutex;
+
+/// The timeout of one operation on a key-value store.
+const WITHIN: Duration = Duration::from_secs(15);
+/// The same for a listing or a single value.
+const LOOKUP_WITHIN: Duration = Duration::from_secs(5);
+/// The limit of a batch of entries or deletions.
+const BATCH_BYTES_MAX: usize = 4 << 20;
+
+/// Looks up stores in the core, and opens them.
+#[derive(Clone)]
+pub struct StoreAccess {
+    pub actor: ActorHandle,
+    pub stores: Driver,
+}
+
+pub fn changing() -> Router<StoreAccess> {
+    let limit = DefaultBodyLimit::max(BATCH_BYTES_MAX);
+    Router::new()
+        .route("/v1/store-data/{workload}", get(list))
+        .route("/v1/store-data/{workload}/keys", get(keys))
+        .route("/v1/store-data/{workload}/value", get(value))
+        .route("/v1/store-data/{workload}/entries", get(entries).post(write_entries).layer(limit))
+        .route("/v1/store-data/{workload}/object", post(write_object))
+        .route("/v1/store-data/{workload}/deletions", post(delete).layer(limit))
+}
+
+fn failed(error: StoreError) -> ApiError {
+    match error {
+        StoreError::NotApplied(why) | StoreError::Indeterminate(why) => ApiError::unavailable(why),
+        StoreError::Refused(why) => ApiError::refused(why),
+    }
+}
+
+/// The core's text for a missing quorum is written for writes.
+fn read_failed(error: StoreError) -> ApiError {
+    let mut error = failed(error);
+    error.error.truncate(error.error.trim_end_matches(". Nothing was written").len());
+    error
+}
+
+/// The stores that the manifest names, and those that still hold data.
+fn stores_of(node: &Node, workload: &WorkloadName) -> Result<Vec<StoreInfo>, ApiError> {
+    let name = SharedName::display_owner(workload);
+    let refused = |why: &str| ApiError::refused(format!("{name} {why}"));
+    let body = node.spec_of(workload).ok_or_else(|| {
+        let shared = format!("shared:{workload}").parse::<SharedName>().ok();
+        let fix = match shared.filter(|shared| node.spec_of(shared.owner()).is_some()) {
+            Some(shared) => format!("for the shared store, write {shared}"),
+            None => "see `orbweave store ls`; before an import, deploy it".to_owned(),
+        };
+        refused("is not deployed in this mesh").fix(fix)
+    })?;
+    if WorkloadSpec::decode(&body).is_ok_and(|spec| spec.exclusive.is_some()) {
+        return Err(refused("is exclusive work, whose data only its own replicas can read and write")
+            .fix("copy the data through the workload's own interface"));
+    }
+    let options = WorkloadOptions::decode(&body).map_err(|e| ApiError::internal(e.to_string()))?;
+    if options.drops_stores == Some(true) {
+        return Err(refused("was deleted with its data").fix("before an import, deploy it again"));
+    }
+    let uses = options.uses.unwrap_or_default();
+    let info = |name: &String, container, bytes_max, ttl_ms| StoreInfo {
+        name: name.clone(),
+        container,
+        bytes_max,
+        bytes: 0,
+        ttl_ms,
+    };
+    let keyvalue = uses.stores.iter().filter(|(_, store)| store.is_of_mesh());
+    let keyvalue = keyvalue.map(|(name, store)| {
+        info(name, false, Some(store.bytes_max.unwrap_or(STORE_BYTES)), store.lifetime_ms)
+    });
+    let containers = uses.containers.iter().filter(|(_, container)| container.mesh.is_some());
+    let containers = containers.map(|(name, container)| info(name, true, container.mesh, None));
+    let mut stores: Vec<StoreInfo> = keyvalue.chain(containers).collect();
+    let usage = node.voter_group(workload).into_iter().flat_map(|group| group.stores);
+    for usage in usage.filter(|usage| usage.name != LEDGERS) {
+        match stores
+            .iter_mut()
+            .find(|store| store.name == usage.name && store.container == usage.is_container)
+        {
+            Some(store) => store.bytes = usage.bytes,
+            None => stores
+                .push(StoreInfo { bytes: usage.bytes, ..info(&usage.name, usage.is_container, None, None) }),
+        }
+    }
+    if stores.is_empty() {
+        let fix = match uses.shared().first() {
+            Some(shared) => format!("name the shared store that it uses: {shared}"),
+            None => "see `orbweave store ls`".to_owned(),
+        };
+        return Err(refused("has no store or container of its own in the mesh").fix(fix));
+    }
+    Ok(stores)
+}
+
+/// The workload of a request, and its stores.
+struct Owner(WorkloadName, Vec<StoreInfo>);
+
+impl FromRequestParts<StoreAccess> for Owner {
+    type Rejection = ApiError;
+
+    async fn from_request_parts(parts: &mut Parts, handle: &StoreAccess) -> Result<Self, ApiError> {
+        let path = Path::<WorkloadName>::from_request_parts(parts, handle).await;
+        let Path(workload) = path.map_err(|e| ApiError::bad_request(e.body_text()))?;
+        let owner =
+            handle.actor.ask(move |node| stores_of(node, &workload).map(|stores| Self(workload, stores)));
+        owner.await.ok_or_else(|| ApiError::unavailable("the node is stopping"))?
+    }
+}
+
+#[derive(Deserialize)]
+struct Selection {
+    store: String,
+    #[serde(default)]
+    container: bool,
+    key: Option<String>,
+    after: Option<String>,
+}
+
+enum Opened {
+    Store(SharedStore),
+    Container(MeshContainer),
+}
+
+/// The store of a request, which exists.
+struct Target {
+    opened: Opened,
+    key: Option<String>,
+    after: Option<String>,
+}
+
+impl FromRequestParts<StoreAccess> for Target {
+    type Rejection = ApiError;
+
+    async fn from_request_parts(parts: &mut Parts, handle: &StoreAccess) -> Result<Self, ApiError> {
+        let query = Query::try_from_uri(&parts.uri).map_err(|e| ApiError::bad_request(e.body_text()))?;
+        let Query(Selection { store, container, key, after }) = query;
+        if key.iter().chain(&after).any(|key| key.len() > KEY_BYTES_MAX) {
+            return Err(ApiError::bad_request(format!("a key has at most {KEY_BYTES_MAX} bytes")));
+        }
+        let Owner(workload, stores) = Owner::from_request_parts(parts, handle).await?;
+        if !stores.iter().any(|info| info.name == store && info.container == container) {
+            let owner = SharedName::display_owner(&workload);
+            return Err(
+                ApiError::refused(format!("{owner} has no such store")).fix("see `orbweave store ls`")
+            );
+        }
+        let opened = match container {
+            true => Opened::Container(MeshContainer::new(&handle.stores, workload, store)),
+            false => Opened::Store(SharedStore::new(&handle.stores, workload, store)),
+        };
+        Ok(Self { opened, key, after })
+    }
+}
+
+impl Target {
+    fn key(&self) -> Result<String, ApiError> {
+        self.key.clone().ok_or_else(|| ApiError::bad_request("the query has no `key`"))
+    }
+
+    fn store(&self) -> Result<&SharedStore, ApiError> {
+        match &self.opened {
+            Opened::Store(store) => Ok(store),
+            Opened::Container(_) => Err(ApiError::bad_request("a container has objects, not entries")),
+        }
+    }
+}
+
+async fn list(Owner(_, stores): Owner) -> Json<Vec<StoreInfo>> {
+    Json(stores)
+}
+
+async fn keys(Target { opened, after, .. }: Target) -> Result<Json<KeyPage>, ApiError> {
+    let (keys, next) = match opened {
+        Opened::Store(store) => {
+            let (keys, next) = store.list(after, LOOKUP_WITHIN).await.map_err(read_failed)?;
+            (keys.into_iter().map(|key| KeyInfo { key, bytes: None }).collect(), next)
+        }
+        Opened::Container(container) => {
+            let (sizes, next) = container.sizes(after).await.map_err(read_failed)?;
+            (sizes.into_iter().map(|(key, size)| KeyInfo { key, bytes: Some(size) }).collect(), next)
+        }
+    };
+    Ok(Json(KeyPage { keys, next }))
+}
+
+async fn value(target: Target) -> Result<Body, ApiError> {
+    let key = target.key()?;
+    let body = match target.opened {
+        Opened::Store(store) => {
+            store.values(vec![key], LOOKUP_WITHIN).await.map_err(read_failed)?.pop().flatten().map(Body::from)
+        }
+        Opened::Container(container) => {
+            let object = container.read(key, 0..u64::MAX).await.map_err(read_failed)?;
+            // A failed download aborts the response, which the client detects.
+            object.map(|object| Body::from_stream(object.chunks))
+        }
+    };
+    body.ok_or_else(|| ApiError::not_found("there is no such key"))
+}
+
+async fn entries(target: Target) -> Result<Vec<u8>, ApiError> {
+    Ok(target.store()?.page(target.after.clone(), WITHIN).await.map_err(read_failed)?.to_bytes())
+}
+
+async fn write_entries(target: Target, body: Result<Bytes, BytesRejection>) -> Result<(), ApiError> {
+    let body = body.map_err(|e| ApiError::bad_request(e.body_text()))?;
+    let page = Page::from_bytes(&body).map_err(|e| ApiError::bad_request(format!("invalid entries: {e}")))?;
+    let changes = page.into_entries().map(|(key, value)| (key, Some(value))).collect();
+    target.store()?.write(changes, WITHIN).await.map_err(failed)
+}
+
+async fn write_object(target: Target, body: Body) -> Result<(), ApiError> {
+    let key = target.key()?;
+    let Opened::Container(container) = target.opened else {
+        return Err(ApiError::bad_request("a key-value store has entries, not objects"));
+    };
+    let body = Arc::new(Mutex::new(body.into_data_stream().map_err(|e| e.to_string()).fuse()));
+    let chunks = stream::unfold(Arc::clone(&body), |body| async move {
+        let chunk = body.lock().await.next().await?;
+        Some((chunk, body))
+    });
+    let written = container.write(key, chunks.fuse().boxed()).await;
+    // A client that is still sending would see a broken connection instead of the error.
+    while let Some(Ok(_)) = body.lock().await.next().await {}
+    written.map_err(failed)
+}
+
+async fn delete(
+    target: Target,
+    keys: Result<Json<Vec<String>>, JsonRejection>,
+) -> Result<Json<()>, ApiError> {
+    let Json(keys) = keys.map_err(|e| ApiError::bad_request(e.body_text()))?;
+    let deleted = match target.opened {
+        Opened::Store(store) => store.write(keys.into_iter().map(|key| (key, None)).collect(), WITHIN).await,
+        Opened::Container(container) => container.remove(keys).await,
+    };
+    deleted.map(Json).map_err(failed)
+}

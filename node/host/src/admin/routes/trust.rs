@@ -1,0 +1,144 @@
+//! The effects of revoking a key, and the copies of secrets.
+
+use crate::clock::MeshClock;
+use crate::inbox::ActorHandle;
+use crate::secrets::{self, SecretsHandle};
+use axum::extract::rejection::PathRejection;
+use axum::extract::{Path, State};
+use axum::routing::get;
+use axum::{Json, Router};
+use orbweave_api::error::ApiError;
+use orbweave_api::secret::SecretCopies;
+use orbweave_api::trust::{Dependent, DependentKind, KeyReport};
+use orbweave_core::Node;
+use orbweave_core::secrets::Secret;
+use orbweave_model::uses::SharedName;
+use orbweave_model::{PublicKey, Wall};
+use orbweave_state::record::{Record, RecordKind};
+use orbweave_trust::{Authority, Release, Roles, Strict};
+
+pub fn reading(actor: ActorHandle, clock: MeshClock, secrets: SecretsHandle) -> Router {
+    Router::new()
+        .route("/v1/keys/{key}", get(key).with_state((actor, clock)))
+        .route("/v1/secrets/copies", get(copies).with_state(secrets))
+}
+
+async fn copies(State(handle): State<SecretsHandle>) -> Json<Vec<SecretCopies>> {
+    Json(secrets::current_copies(&handle).await)
+}
+
+async fn key(
+    State((actor, clock)): State<(ActorHandle, MeshClock)>,
+    key: Result<Path<String>, PathRejection>,
+) -> Result<Json<KeyReport>, ApiError> {
+    let Path(key) = key.map_err(|e| ApiError::bad_request(e.body_text()))?;
+    let key = key.parse::<PublicKey>().map_err(|e| ApiError::bad_request(e.to_string()))?;
+    let now = clock.corrected_wall();
+    let report = actor.ask(move |node| Revocation::new(node, key).report(now)).await;
+    report.map(Json).ok_or_else(|| ApiError::unavailable("the node is stopping"))
+}
+
+/// A revocation that is planned or done.
+struct Revocation<'a> {
+    node: &'a Node,
+    key: PublicKey,
+    after: Authority,
+}
+
+impl<'a> Revocation<'a> {
+    fn new(node: &'a Node, key: PublicKey) -> Self {
+        Self { node, key, after: node.authority().assuming_revoked(key) }
+    }
+
+    /// Whether a key loses a role: it is the revoked one, or a revoked root signed its delegation.
+    fn takes(&self, key: &PublicKey, role: Roles) -> bool {
+        let is_delegate = || {
+            let authority = self.node.authority();
+            authority.genesis().roots.contains(&self.key) && !authority.is_revoked(key)
+        };
+        !self.after.was_entrusted(key, role) && (*key == self.key || is_delegate())
+    }
+
+    fn report(&self, now: Wall) -> KeyReport {
+        let records = self.node.winning_records().into_iter();
+        let mut dependents: Vec<Dependent> = records.filter_map(|record| self.dependent(record)).collect();
+        dependents.sort_by_key(|dependent| dependent.kind);
+        let keys =
+            |role| self.after.keys().into_iter().filter(|key| self.after.may(key, role, now)).collect();
+        let certified = self.node.member_certificates().filter(|c| self.takes(&c.issuer, Roles::ADMIT));
+        let (authority, id) = (self.node.authority(), self.key.to_string());
+        let is_revoked = authority.is_revoked(&self.key);
+        let is_known = is_revoked
+            || authority.keys().contains(&self.key)
+            || authority.genesis().roots.contains(&self.key)
+            || self.node.records().any(|record| record.id().author == self.key || record.id().key == id);
+        KeyReport {
+            is_unknown: !is_known,
+            is_revoked,
+            dependents,
+            certified_nodes: certified.map(|certificate| certificate.name.clone()).collect(),
+            operators: keys(Roles::OPERATE),
+            publishers: keys(Roles::PUBLISH),
+            admitters: keys(Roles::ADMIT),
+        }
+    }
+
+    fn dependent(&self, record: &Record) -> Option<Dependent> {
+        let id = record.id();
+        let role = if id.kind == RecordKind::QUOTA { Roles::ADMIT } else { Roles::OPERATE };
+        let mut dependent = Dependent {
+            kind: DependentKind::Quota,
+            name: id.key.clone(),
+            record_key: id.key.clone(),
+            signed_ms: record.hlc().wall.0,
+            body: if id.kind == RecordKind::WORKLOAD { Vec::new() } else { record.body().to_vec() },
+            as_author: self.takes(&id.author, role),
+            as_publisher: false,
+            is_stopped: false,
+            has_data: false,
+            used_by: Vec::new(),
+        };
+        let stopped_by = match id.kind {
+            RecordKind::WORKLOAD => self.describe_workload(&mut dependent)?,
+            RecordKind::SECRET => {
+                let (secret, revoked) = Secret::decode_stored(record.body()).ok()?;
+                dependent.kind = secret.hash.map_or(DependentKind::DeletedSecret, |_| DependentKind::Secret);
+                let users = self.node.secrets().users(&id.key);
+                dependent.used_by = users.map(|(workload, _)| workload.to_string()).collect();
+                revoked
+            }
+            RecordKind::CORDON => {
+                (dependent.kind, dependent.name) =
+                    (DependentKind::Cordon, self.node.name(id.key.parse().ok()?));
+                None
+            }
+            _ => None,
+        };
+        dependent.is_stopped = stopped_by.is_some();
+        let is_stopped_by_key = stopped_by.is_some_and(|key| self.takes(&key, Roles::ALL));
+        (dependent.as_author || dependent.as_publisher || is_stopped_by_key).then_some(dependent)
+    }
+
+    /// Returns the key whose revocation stopped the workload, if any.
+    fn describe_workload(&self, dependent: &mut Dependent) -> Option<Option<PublicKey>> {
+        let name = dependent.record_key.parse().ok()?;
+        let spec = self.node.workload(&name)?.spec;
+        dependent.name = SharedName::display_owner(&name);
+        dependent.has_data = self.node.has_data(&name);
+        dependent.kind = match (spec.deleted, dependent.has_data) {
+            (false, _) => DependentKind::Workload,
+            (true, true) => DependentKind::KeptData,
+            (true, false) => DependentKind::DeletedWorkload,
+        };
+        let is_lost = |release: &[u8]| {
+            Release::read(release, &Strict).is_ok_and(|stated| self.takes(&stated.publisher, Roles::PUBLISH))
+        };
+        // After a rollback the previous revision runs.
+        let has_failed = self.node.progress(&name).is_some_and(|progress| progress.failed.is_some());
+        let previous = spec.rollout.as_ref().and_then(|rollout| rollout.previous.as_ref());
+        dependent.as_publisher = is_lost(&spec.release)
+            || spec.before_stop().is_some_and(|before| is_lost(&before.release))
+            || (has_failed && previous.is_some_and(|previous| is_lost(&previous.release)));
+        Some(spec.stopping_key())
+    }
+}

@@ -1,0 +1,144 @@
+//! Gathers the facts for the findings of [`crate::doctor::paths`] and [`crate::doctor::pairs`].
+
+use crate::doctor::pairs::{self, LinkList, Survey};
+use crate::doctor::paths;
+use crate::peers::network::{self, LOOKUP_GRACE, Mapping, NetworkHandle};
+use crate::peers::query;
+use futures::future::join_all;
+use orbweave_api::finding::Finding;
+use orbweave_api::paths::{PathKind, Paths};
+use orbweave_core::Node;
+use orbweave_ingress::frame;
+use orbweave_model::NodeId;
+use orbweave_model::limit::MEMBERS_MAX;
+use orbweave_net::Net;
+use orbweave_net::traversal;
+use orbweave_state::membership::MemberState;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, ErrorKind};
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+/// The largest [`LinkList`]: an id takes 34 bytes.
+pub const LINK_LIST_BYTES_MAX: usize = 34 * MEMBERS_MAX + 1_024;
+/// Peers that one survey queries.
+const QUERIED_MAX: usize = 32;
+const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
+/// A pair is reported only if it still has no path after this long: a node that just joined is being dialled.
+const CONFIRM_AFTER: Duration = Duration::from_secs(3);
+/// A peer that was seen this recently is alive, whatever other members suspect.
+const SEEN_WITHIN: Duration = Duration::from_secs(2);
+
+/// The findings that need no query.
+pub fn findings(handle: &NetworkHandle, view: &Paths) -> Vec<Finding> {
+    let (network, own) = (&handle.state, handle.state.own());
+    let port = handle.net.local_address().map_or(0, |address| address.port());
+    let mut found = paths::indirect(&view.peers);
+    found.extend(paths::nat(&view.network));
+    let dropped = handle.net.paths().relay_dropped_packets;
+    let limit = network.relay_bytes_per_s.filter(|_| network.is_dropping(dropped));
+    found.extend(limit.map(|limit| paths::relay_drops(dropped, limit)));
+    let is_overdue = network.started.elapsed() >= LOOKUP_GRACE;
+    for name in &own.advertised {
+        if name.error.is_some() || (name.addresses.is_empty() && is_overdue) {
+            found.push(paths::unresolved("advertise", &name.target.to_string(), name.error.as_deref()));
+        }
+    }
+    let advertised: Vec<_> = own.advertised.iter().flat_map(|name| name.addresses.iter().copied()).collect();
+    found.extend(paths::advertised_elsewhere(&advertised, &view.network.observed));
+    for (peer, name, error) in network.unresolved_peers() {
+        if error.is_some() || is_overdue {
+            found.push(if view.to(peer).is_none_or(|path| path.kind == PathKind::None) {
+                paths::unresolved("peer", &name.to_string(), error.as_deref())
+            } else {
+                paths::unresolved_but_linked(&name.to_string())
+            });
+        }
+    }
+    found.extend(match &own.mapping {
+        None | Some(Mapping::Pending) => None,
+        Some(Mapping::Mapped { udp, tcp }) => Some(paths::port_mapping(Ok((*udp, *tcp)), port)),
+        Some(Mapping::Failed(error)) => Some(paths::port_mapping(Err(error), port)),
+    });
+    found
+}
+
+/// This node's response to a query for its links.
+pub async fn link_list(handle: &NetworkHandle) -> LinkList {
+    let report = handle.net.paths().peers.into_iter();
+    let with_path: BTreeSet<NodeId> =
+        report.filter(|path| !matches!(path.path, traversal::PathKind::None)).map(|path| path.peer).collect();
+    // The link to a killed node of an older version keeps its path until it times out.
+    let alive = handle.actor.ask(move |node| {
+        let members =
+            node.members().into_iter().filter(|member| member.linked && with_path.contains(&member.node));
+        let alive = members.filter(|member| {
+            member.state == MemberState::Alive || member.heard.is_some_and(|ago| ago < SEEN_WITHIN)
+        });
+        alive.map(|member| member.node).collect()
+    });
+    LinkList { relays: handle.state.relay_bytes_per_s.is_some(), linked: alive.await.unwrap_or_default() }
+}
+
+/// Queries peers for their links, and reports the pairs that have no path.
+pub async fn unreachable_pairs(handle: &NetworkHandle) -> Vec<Finding> {
+    let (me, names) = (handle.actor.id(), handle.actor.ask(linkable).await.unwrap_or_default());
+    if !names.contains_key(&me) || names.len() < 3 {
+        return Vec::new();
+    }
+    let name = |node: NodeId| names.get(&node).cloned().unwrap_or_else(|| node.short());
+    let first = survey(handle, &names).await;
+    let suspected = first.unreachable_pairs();
+    if suspected.is_empty() && first.older_relays(me, name).is_none() {
+        return Vec::new();
+    }
+    sleep(CONFIRM_AFTER).await;
+    let (second, view) = tokio::join!(survey(handle, &names), network::paths(handle));
+    let mut confirmed = second.unreachable_pairs();
+    // `findings` reports this node's own pairs where a relay refused.
+    let is_refused = |peer: NodeId| view.to(peer).is_some_and(|path| path.refused_by.is_some());
+    confirmed.retain(|&(a, b), _| {
+        suspected.contains_key(&(a, b)) && !(a == me && is_refused(b)) && !(b == me && is_refused(a))
+    });
+    pairs::findings(&confirmed, me, name).into_iter().chain(second.older_relays(me, name)).collect()
+}
+
+/// The names of the members that should all be linked to each other.
+fn linkable(node: &Node) -> BTreeMap<NodeId, String> {
+    let members = node.members();
+    let zone = members.iter().find(|member| member.node == node.id()).map(|own| own.info.zone.clone());
+    let linkable = members.into_iter().filter(|member| {
+        Some(&member.info.zone) == zone.as_ref()
+            && !member.info.is_scheduled()
+            && member.info.left != Some(true)
+    });
+    linkable.map(|member| (member.node, member.name)).collect()
+}
+
+async fn survey(handle: &NetworkHandle, members: &BTreeMap<NodeId, String>) -> Survey {
+    let own = link_list(handle).await;
+    let peers = own.linked.iter().copied().filter(|peer| members.contains_key(peer)).take(QUERIED_MAX);
+    let query =
+        |peer: NodeId| async move { (peer, timeout(QUERY_TIMEOUT, ask_links(&handle.net, peer)).await) };
+    let mut survey = Survey { members: members.keys().copied().collect(), ..Survey::default() };
+    for (peer, response) in join_all(peers.map(query)).await {
+        match response {
+            Ok(Ok(list)) => {
+                survey.links.insert(peer, list);
+            }
+            // An older version responds with an abort marker, which is not a valid head.
+            Ok(Err(error)) if error.kind() == ErrorKind::InvalidData => {
+                survey.older.insert(peer);
+            }
+            Ok(Err(_)) | Err(_) => {}
+        }
+    }
+    survey.links.insert(handle.actor.id(), own);
+    survey
+}
+
+/// Queries a node for its links.
+async fn ask_links(net: &Net, node: NodeId) -> io::Result<LinkList> {
+    let mut recv = query::question(net, node, 10, None).await?;
+    frame::read_sole_head("a node's list of links", &mut recv, LINK_LIST_BYTES_MAX).await
+}

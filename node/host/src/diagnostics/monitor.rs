@@ -1,0 +1,61 @@
+//! Background tasks that record changes in the health of providers and stored data as events.
+
+use crate::clock::wall_now;
+use crate::doctor::providers::{self, Change, Tracker};
+use crate::doctor::store_events;
+use crate::inbox::ActorHandle;
+use crate::journal::{EventLog, Journal};
+use crate::queries::{ProviderQueries, outages};
+use crate::view;
+use orbweave_api::event::{Event, EventKind};
+use orbweave_api::types::{LogLine, LogStream};
+use orbweave_model::{InstanceId, NodeId};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::time::timeout;
+
+/// The interval at which the state of stored data is compared with the previous one.
+const STORES_COMPARED_EVERY: Duration = Duration::from_secs(1);
+const CHECK_EVERY: Duration = Duration::from_secs(1);
+
+/// Records the start and the end of each outage until the node stops.
+pub async fn outages(handle: ProviderQueries, events: EventLog, logs: Arc<Journal>) {
+    let (mut tracker, started) = (Tracker::default(), Instant::now());
+    let mut probing = tokio::spawn(async {});
+    while timeout(CHECK_EVERY, handle.actor.stopped()).await.is_err() {
+        let outages = outages::own(&handle, None).await;
+        if !outages.is_empty() && probing.is_finished() {
+            let providers = handle.providers.clone();
+            probing = tokio::spawn(async move { providers.probe_outages().await });
+        }
+        for change in tracker.update(outages, started.elapsed()) {
+            record(handle.actor.id(), &events, &logs, change);
+        }
+    }
+    probing.abort();
+}
+
+fn record(node: NodeId, events: &EventLog, logs: &Journal, change: Change) {
+    // The kinds of event are a released enum.
+    let (kind, text, workload) = match change {
+        Change::Started(outage) => (EventKind::Trouble, providers::summary(&outage), outage.workload),
+        Change::Ended(outage) => (EventKind::LinkUp, providers::recovery(&outage), outage.workload),
+    };
+    let at_ms = wall_now().0;
+    let mut event = Event::new(at_ms, node, kind, text.clone());
+    event.workload = Some(workload.clone());
+    events.keep(event);
+    logs.push(
+        LogLine { at_ms, node, workload, instance: InstanceId(0), stream: LogStream::Host, text }.into(),
+    );
+}
+
+/// Records events about stored data until the node stops.
+pub async fn stores(actor: ActorHandle, events: EventLog, started: Instant) {
+    let mut tracker = store_events::Tracker::default();
+    while timeout(STORES_COMPARED_EVERY, actor.stopped()).await.is_err() {
+        let Some(groups) = actor.ask(view::groups::monitored).await else { return };
+        let changes = tracker.update(&groups, actor.id(), wall_now().0, started.elapsed());
+        changes.into_iter().for_each(|event| events.keep(event));
+    }
+}

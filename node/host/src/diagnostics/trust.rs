@@ -1,0 +1,94 @@
+//! Findings about credentials that expire soon, admission keys and secrets.
+
+use super::expiry::{Delegation, Expiry};
+use orbweave_api::finding::Finding;
+use orbweave_api::finding::some_of;
+use orbweave_api::secret::SecretCopies;
+use orbweave_trust::Roles;
+
+/// Delegations that are listed one by one, the earliest first.
+const DELEGATIONS_MAX: usize = 10;
+
+pub fn expiring(expiry: &Expiry) -> Vec<Finding> {
+    let mut found: Vec<Finding> = expiry.delegations.iter().take(DELEGATIONS_MAX).map(delegation).collect();
+    if let Some(first) = expiry.certificates.iter().map(|(_, expires)| expires).min() {
+        let names: Vec<String> = expiry.certificates.iter().map(|(name, _)| name.clone()).collect();
+        let what = format!(
+            "certificate renewal is overdue for {}; the first expires on {first} UTC",
+            some_of(&names)
+        );
+        found.push(Finding::warning("certificate-renewal", what, restore_admission(&[])));
+    }
+    if let Some(dead) = &expiry.no_admission_holder {
+        let what =
+            "no live node holds a valid admission key: no node can join, and no certificate is renewed";
+        found.push(Finding::warning("admission-key", what, restore_admission(dead)));
+    }
+    found
+}
+
+fn restore_admission(dead_holders: &[String]) -> String {
+    let holder = match dead_holders {
+        [] => "the node that holds admission.key".to_owned(),
+        names => some_of(names),
+    };
+    format!(
+        "start {holder}, or copy admission.key into the state directory of a live node and restart that node"
+    )
+}
+
+fn delegation(Delegation { key, roles, expires }: &Delegation) -> Finding {
+    let certificates =
+        if roles.contains(Roles::ADMIT) { ", and so do the certificates that it issued" } else { "" };
+    let what =
+        format!("the delegation of {roles} to key {} expires on {expires} UTC{certificates}", key.short());
+    Finding::warning(
+        "delegation",
+        what,
+        format!("on the node with root.key: orbweave grant {key} --role {roles}"),
+    )
+}
+
+pub fn secrets(all: &[SecretCopies]) -> Vec<Finding> {
+    // The names of the matching secrets, and the command that sets the first again.
+    let matching = |test: fn(&SecretCopies) -> bool| {
+        let names: Vec<String> = all.iter().filter(|secret| test(secret)).map(|s| s.name.clone()).collect();
+        names.first().map(|first| (some_of(&names), format!("orbweave secret set {first}")))
+    };
+    let lost = matching(|secret| secret.copies == 0).map(|(names, set)| {
+        let what = format!("no reachable node has a copy of the secret {names}");
+        Finding::error("secret-lost", what, format!("start a node that had it, or set it again: {set}"))
+    });
+    let missing = matching(|secret| (1..secret.wanted).contains(&secret.copies)).map(|(names, set)| {
+        let what = format!("a copy of the secret {names} is missing");
+        let fix = format!(
+            "wait for the mesh to copy it; if it was set on a node of an older release, upgrade that node or \
+             set it again here: {set}"
+        );
+        Finding::warning("secret-copies", what, fix)
+    });
+    let revoked = matching(|secret| secret.revoked.is_some()).map(|(names, set)| {
+        let what =
+            format!("the secret {names} is withheld from workloads, because the key that set it was revoked");
+        Finding::warning("secret-revoked", what, format!("set it again: {set}"))
+    });
+    [lost, missing, revoked].into_iter().flatten().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use orbweave_model::PublicKey;
+
+    #[test]
+    fn secrets_are_reported_by_their_copies_and_their_key() {
+        let codes = |copies, wanted, revoked| {
+            let secret = SecretCopies { name: "db".to_owned(), copies, wanted, nodes: Vec::new(), revoked };
+            secrets(&[secret]).into_iter().map(|finding| finding.code).collect::<Vec<_>>()
+        };
+        assert_eq!(codes(1, 1, None), [""; 0]);
+        assert_eq!(codes(2, 3, None), ["secret-copies"]);
+        assert_eq!(codes(0, 3, None), ["secret-lost"]);
+        assert_eq!(codes(3, 3, Some(PublicKey([1; 32]))), ["secret-revoked"]);
+    }
+}

@@ -1,0 +1,300 @@
+//! A running node behind the admin API.
+
+use super::NodeHandle;
+use crate::admin::{routes, submission};
+use crate::inbox::Message;
+use crate::peers::network;
+use crate::queries::{self, jobs, logs, migration, replicas};
+use crate::view::{self, explain, queues, sky, uses, zones};
+use crate::{diagnostics, disk, ingress, secrets};
+use bytes::Bytes;
+use futures::TryFutureExt;
+use orbweave_api::backend::{Backend, Elsewhere, Pieces, Source, StopReasons};
+use orbweave_api::error::ApiError;
+use orbweave_api::event::Event;
+use orbweave_api::finding::Finding;
+use orbweave_api::job::JobView;
+use orbweave_api::log::LogEntry;
+use orbweave_api::message::QueueView;
+use orbweave_api::paths::Paths;
+use orbweave_api::secret::{SecretView, SetSecret};
+use orbweave_api::sky::{LinkView, Sky};
+use orbweave_api::types::{
+    CallRequest, CallResponse, Describe, InstanceView, NodeView, Plan, QuotaView, RouteConflict, Status, Why,
+    WorkloadRollout, WorkloadView, ZoneContent, ZoneView,
+};
+use orbweave_api::uses::MigrationView;
+use orbweave_api::voters::GroupView;
+use orbweave_core::WorkloadSpec;
+use orbweave_model::{Hash, NodeId, WorkloadName, limit};
+use orbweave_state::record::{Record, RecordKind};
+use std::time::Duration;
+use tokio::sync::broadcast;
+use tokio::time::timeout;
+
+/// Events that `describe` shows.
+const EVENTS_DESCRIBED: usize = 50;
+/// A disk that has not taken a command by then takes no others for a while.
+const WRITTEN_WITHIN: Duration = Duration::from_secs(10);
+
+impl Backend for NodeHandle {
+    async fn status(&self) -> Status {
+        let id = self.id();
+        let asked = self.ask(move |node| {
+            (node.name(id), view::member_counts(node), node.record_count(), node.messages_given_up())
+        });
+        let (name, members, records, given_up) = asked.await.unwrap_or_default();
+        let mut findings = diagnostics::findings(&self.0.diagnostics).await;
+        findings.retain(Finding::is_wrong);
+        let conflicts = self.routes().conflicts().into_iter().map(RouteConflict::from).collect();
+        let parts = &self.0;
+        let mut counters = self.counters();
+        counters.insert("records".to_owned(), records as u64);
+        counters.insert("messages.givenUp".to_owned(), given_up);
+        Status {
+            node: self.id(),
+            name,
+            mesh: self.mesh(),
+            mesh_name: parts.mesh_name.clone(),
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            pid: std::process::id(),
+            uptime_ms: u64::try_from(parts.started.elapsed().as_millis()).unwrap_or(u64::MAX),
+            peers: network::working_peers(&self.0.network).len() as u32,
+            members,
+            ports: parts.ports,
+            settings: Some(self.settings().clone()),
+            memory_bytes: resident_bytes(),
+            conflicts,
+            findings,
+            counters,
+        }
+    }
+
+    async fn findings(&self) -> Vec<Finding> {
+        diagnostics::examined(&self.0.diagnostics).await
+    }
+
+    async fn nodes(&self) -> Vec<NodeView> {
+        self.ask(view::nodes).await.unwrap_or_default()
+    }
+
+    async fn paths(&self) -> Paths {
+        network::paths(&self.0.network).await
+    }
+
+    fn routes(&self) -> orbweave_api::backend::Routes {
+        routes::of(&self.0.drain, &self.0.provider_queries, &self.0.stores, &self.0.clock)
+    }
+
+    async fn zones(&self) -> Vec<ZoneView> {
+        self.ask(zones::zones).await.unwrap_or_default()
+    }
+
+    async fn quotas(&self) -> Vec<QuotaView> {
+        self.ask(view::quotas).await.unwrap_or_default()
+    }
+
+    async fn workloads(&self) -> Vec<WorkloadView> {
+        self.ask(view::workloads).await.unwrap_or_default()
+    }
+
+    async fn instances(&self) -> Vec<InstanceView> {
+        replicas::instances(&self.0.replicas).await
+    }
+
+    async fn instances_everywhere(&self) -> Vec<InstanceView> {
+        let mut instances = self.instances().await;
+        replicas::ask(&self.0.replicas, None, &mut instances).await;
+        instances
+    }
+
+    async fn sky(&self) -> Sky {
+        sky::sky(&self.0.actor, &self.0.clock).await
+    }
+
+    async fn beyond(&self) -> Vec<ZoneContent> {
+        queries::zones::known(&self.0.zones)
+    }
+
+    async fn links(&self) -> Vec<LinkView> {
+        self.ask(sky::links).await.unwrap_or_default()
+    }
+
+    async fn rollouts(&self) -> Vec<WorkloadRollout> {
+        self.ask(explain::rollouts).await.unwrap_or_default()
+    }
+
+    async fn messages(&self) -> Vec<QueueView> {
+        self.ask(queues::queues).await.unwrap_or_default()
+    }
+
+    async fn describe(&self, workload: &WorkloadName) -> Option<Describe> {
+        let name = workload.clone();
+        let mut described = self
+            .ask(move |node| {
+                let report = node.workload(&name)?;
+                Some(Describe {
+                    workload: view::workload(node, &report, &view::route_table(node).conflicts()),
+                    requires: report.spec.requires.clone(),
+                    need: report.spec.need,
+                    call_time_ms: report.spec.call_time_ms,
+                    concurrency: report.spec.concurrency,
+                    env: report.spec.env.clone(),
+                    partition: report.spec.partition,
+                    messages: queues::topics(node, &name),
+                    uses: uses::view(node, &name),
+                    exclusive: view::groups::exclusive(node, &name),
+                    stores: view::groups::stores(node, &name),
+                    rollout: explain::rollout(node, &name, &report.spec),
+                    release: report.release.as_ref().ok().map(view::release),
+                    instances: view::instances(node, &report),
+                    functions: Vec::new(),
+                    verdicts: explain::verdicts(node, &name),
+                    events: Vec::new(),
+                })
+            })
+            .await??;
+        described.functions = self.functions(workload);
+        replicas::complete(&self.0.replicas, &mut described.instances);
+        let events = self.events_that(|e| e.workload.as_ref() == Some(workload));
+        described.events = events.into_iter().rev().take(EVENTS_DESCRIBED).rev().collect();
+        Some(described)
+    }
+
+    async fn describe_everywhere(&self, workload: &WorkloadName) -> Option<Describe> {
+        let mut described = self.describe(workload).await?;
+        let functions = replicas::ask(&self.0.replicas, Some(workload), &mut described.instances).await;
+        if described.functions.is_empty() {
+            described.functions = functions;
+        }
+        Some(described)
+    }
+
+    async fn store_voters(&self, workload: &WorkloadName) -> Vec<NodeId> {
+        let name = workload.clone();
+        self.ask(move |node| node.choose_store_voters(&name)).await.unwrap_or_default()
+    }
+
+    async fn first_voters(&self, workload: &WorkloadName, across_zones: bool) -> Vec<NodeId> {
+        let name = workload.clone();
+        self.ask(move |node| node.first_voters(&name, across_zones)).await.unwrap_or_default()
+    }
+
+    async fn voter_groups(&self) -> Vec<GroupView> {
+        self.ask(view::groups::monitored).await.unwrap_or_default()
+    }
+
+    async fn stop_reasons(&self) -> StopReasons {
+        self.ask(view::stop_reasons).await.unwrap_or_default()
+    }
+
+    async fn migration(&self, workload: &WorkloadName) -> Vec<MigrationView> {
+        migration::everywhere(&self.0.provider_queries, workload).await
+    }
+
+    async fn secrets(&self) -> Vec<SecretView> {
+        secrets::list(&self.0.secrets).await
+    }
+
+    async fn set_secret(&self, secret: SetSecret) -> Result<(), ApiError> {
+        written(secrets::set(&self.0.secrets, secret)).await
+    }
+
+    async fn why(&self, workload: &WorkloadName, slot: u32) -> Option<Why> {
+        let name = workload.clone();
+        let mut why = self.ask(move |node| explain::why(node, &name, slot)).await??;
+        replicas::complete(&self.0.replicas, &mut why.claims);
+        Some(why)
+    }
+
+    async fn plan(&self, workload: &WorkloadName, spec: WorkloadSpec) -> Option<Plan> {
+        let name = workload.clone();
+        self.ask(move |node| explain::plan(node, &name, &spec)).await
+    }
+
+    async fn spec(&self, workload: &WorkloadName) -> Option<Vec<u8>> {
+        let name = workload.clone();
+        self.ask(move |node| node.spec_of(&name)).await?
+    }
+
+    async fn submit(&self, record: Vec<u8>) -> Result<(), ApiError> {
+        // One at a time: of two that name one host, the second finds the first.
+        // But a job waits for its stewards, and names nothing that others could have.
+        if Record::peek_kind(&record) == Some(RecordKind::JOB) {
+            return Ok(self.0.actor.submit(record).await?);
+        }
+        let _turn = self.0.submitting.lock().await;
+        submission::check_submission(&self.0.actor, self.net(), &record).await?;
+        written(self.0.actor.submit(record).err_into()).await
+    }
+
+    async fn jobs(&self, job: Option<&WorkloadName>) -> Vec<JobView> {
+        jobs::jobs(&self.0.jobs, job).await
+    }
+
+    async fn job_ticket(&self, job: &WorkloadName) -> Option<Bytes> {
+        jobs::ticket(&self.0.jobs, job).await
+    }
+
+    async fn output_in_pieces(&self, job: &WorkloadName, lot: u32) -> Result<Pieces, ApiError> {
+        jobs::output(&self.0.jobs, job, lot).await
+    }
+
+    async fn add_blob(&self, bytes: Bytes) -> Result<Hash, ApiError> {
+        if bytes.len() as u64 > limit::COMPONENT_BYTES_MAX {
+            return Err(ApiError::bad_request("the component is too large"));
+        }
+        let folder = self.gate().large_files();
+        disk::room_for_upload(&folder, bytes.len() as u64)?;
+        self.net().add_blob(bytes).await.map_err(|e| ApiError::internal(e.to_string()))
+    }
+
+    async fn create_ticket(&self, uses: u32, ttl: Duration) -> Result<String, ApiError> {
+        let (handle, addresses) = (self.clone(), network::ticket_addresses(&self.0.network).await);
+        let made = tokio::task::spawn_blocking(move || {
+            handle.gate().create_ticket(handle.id(), addresses, uses, ttl)
+        });
+        made.await.map_err(|e| ApiError::internal(e.to_string()))?.map_err(ApiError::refused)
+    }
+
+    async fn call(&self, request: CallRequest) -> Result<CallResponse, ApiError> {
+        let CallRequest { workload, function, args, deadline_ms } = request;
+        let deadline = Duration::from_millis(deadline_ms);
+        match ingress::call(&self.0.ingress, &workload, &function, &args, deadline).await {
+            Ok((result, node)) => Ok(CallResponse { result, node: Some(node) }),
+            Err(failure) => Err(ApiError::of_call(&failure, &workload)),
+        }
+    }
+
+    fn log_entries(&self, workload: Option<&WorkloadName>) -> (Vec<LogEntry>, broadcast::Receiver<LogEntry>) {
+        self.0.logs.listen(workload)
+    }
+
+    fn events(&self) -> (Vec<Event>, broadcast::Receiver<Event>) {
+        self.0.events.listen()
+    }
+
+    async fn elsewhere(&self, what: Source, workload: &WorkloadName, follow: bool) -> Elsewhere {
+        logs::elsewhere(&self.0.log_queries, what, workload, follow).await
+    }
+
+    async fn shutdown(&self) {
+        let _ = self.inbox().send(Message::Stop).await;
+        self.stopped().await;
+    }
+}
+
+/// Waits for the disk, but not for one that hangs.
+async fn written(write: impl Future<Output = Result<(), ApiError>>) -> Result<(), ApiError> {
+    timeout(WRITTEN_WITHIN, write).await.unwrap_or_else(|_| {
+        Err(ApiError::unavailable("the node's disk has not taken it yet; it counts once it does")
+            .fix("see `orbweave doctor` for the disk, then `orbweave get` for what counts"))
+    })
+}
+
+/// Resident memory of this process.
+fn resident_bytes() -> u64 {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let kib = status.lines().find_map(|line| line.strip_prefix("VmRSS:")?.trim().strip_suffix("kB"));
+    kib.and_then(|kib| kib.trim().parse::<u64>().ok()).unwrap_or(0) * 1024
+}

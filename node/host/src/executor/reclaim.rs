@@ -1,0 +1,119 @@
+//! Background tasks that delete unused blobs and compiled components, and fetch the blobs that this node lacks.
+//! The core decides which blobs are live.
+
+use crate::disk::room_for;
+use crate::inbox::ActorHandle;
+use crate::ingress::Routes;
+use orbweave_core::Node;
+use orbweave_model::{Hash, NodeId};
+use orbweave_net::Net;
+use orbweave_wasm::Runtime;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::time::{sleep, timeout};
+
+/// How long unreferenced data stays, unless `--reclaim-after` is given.
+pub const GRACE_DEFAULT: Duration = Duration::from_secs(3_600);
+/// The limits of the time between two collections.
+const COLLECT_EVERY: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(60));
+/// The limits of the time between two checks for missing blobs.
+const CHECK_EVERY: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(5));
+/// The delay after a failed fetch, doubling. A zone in which no node has a component retries forever.
+const RETRY_AFTER: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(600));
+
+/// The blob store, and the sources that decide which blobs it should have.
+pub struct Reclaimer {
+    pub actor: ActorHandle,
+    pub net: Net,
+    pub routes: Routes,
+    /// The directory of the blob store.
+    pub blob_dir: PathBuf,
+}
+
+/// Starts the tasks. They stop with the node.
+pub fn start(handle: Reclaimer, runtime: Arc<Runtime>, grace: Duration) {
+    tokio::spawn(async move {
+        tokio::select! {
+            _ = collect(&handle, runtime, grace) => {}
+            _ = replenish(&handle) => {}
+            () = handle.actor.stopped() => {}
+        }
+    });
+}
+
+async fn collect(handle: &Reclaimer, runtime: Arc<Runtime>, grace: Duration) -> Option<()> {
+    let started = Instant::now();
+    loop {
+        sleep((grace / 4).clamp(COLLECT_EVERY.0, COLLECT_EVERY.1)).await;
+        let live = handle.actor.ask(Node::live_blobs).await?;
+        match handle.net.collect_blobs(&live, grace).await {
+            Ok(0) => {}
+            Ok(deleted) => tracing::info!(deleted, "deleted unused blobs"),
+            Err(error) => tracing::warn!(%error, "cannot delete unused blobs"),
+        }
+        // After a long stop every compiled component looks unused until its workload has started.
+        let unused_for = if started.elapsed() >= grace { grace } else { Duration::MAX };
+        let runtime = Arc::clone(&runtime);
+        tokio::task::spawn_blocking(move || runtime.reclaim_cache(&live, unused_for)).await.ok()?;
+    }
+}
+
+/// When a failed fetch is retried.
+struct Retry {
+    at: Instant,
+    delay: Duration,
+}
+
+/// Fetches spare components and replaces damaged blobs, one at a time.
+async fn replenish(handle: &Reclaimer) -> Option<()> {
+    let mut changes = handle.routes.changes();
+    let mut retries: BTreeMap<Hash, Retry> = BTreeMap::new();
+    let (mut spares, mut providers) = (BTreeMap::new(), Vec::new());
+    let mut present: BTreeSet<Hash> = BTreeSet::new();
+    changes.mark_changed();
+    loop {
+        // Routes change with workloads and members, and periodically.
+        let wait = if retries.is_empty() { CHECK_EVERY.1 } else { Duration::ZERO };
+        if timeout(wait, changes.changed()).await.is_ok() {
+            let current: Vec<NodeId>;
+            (spares, current) =
+                handle.actor.ask(|node| (node.spare_components(), node.spare_providers())).await?;
+            if current.iter().any(|node| !providers.contains(node)) {
+                retries.clear();
+            }
+            providers = current;
+        }
+        let damaged = handle.net.damaged_blobs().await;
+        let mut wanted = damaged.clone();
+        wanted.extend(&spares);
+        present.retain(|hash| wanted.contains_key(hash) && !damaged.contains_key(hash));
+        wanted.retain(|hash, _| !present.contains(hash));
+        retries.retain(|hash, _| wanted.contains_key(hash));
+        for (hash, size) in wanted {
+            if retries.get(&hash).is_some_and(|retry| Instant::now() < retry.at) {
+                continue;
+            }
+            // A damaged blob may have come from another zone.
+            let from = if damaged.contains_key(&hash) { handle.net.peers() } else { providers.clone() };
+            let failed_before = retries.remove(&hash);
+            if let Err(error) = fetch(handle, hash, size, &from).await {
+                tracing::debug!(error, "cannot fetch blob {}", hash.short());
+                let delay = failed_before.map_or(RETRY_AFTER.0, |retry| (retry.delay * 2).min(RETRY_AFTER.1));
+                retries.insert(hash, Retry { at: Instant::now() + delay, delay });
+            } else {
+                present.insert(hash);
+            }
+        }
+        sleep(CHECK_EVERY.0).await;
+    }
+}
+
+async fn fetch(handle: &Reclaimer, hash: Hash, size: u64, providers: &[NodeId]) -> Result<(), String> {
+    if handle.net.has_blob(hash).await.map_err(|e| e.to_string())? {
+        return Ok(());
+    }
+    room_for(&handle.blob_dir, size)?;
+    handle.net.fetch_blob(hash, size, providers).await.map_err(|e| e.to_string())
+}

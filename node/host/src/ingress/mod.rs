@@ -1,0 +1,139 @@
+//! The ingress over the running node: its ports, its streams, its services, its routes.
+
+mod routes;
+mod services;
+
+pub use routes::Routes;
+pub use services::Services;
+
+use crate::inbox::ActorHandle;
+use orbweave_ingress::invoke::{self, Called, Values};
+use orbweave_ingress::listener::{self, Door};
+use orbweave_ingress::mesh::Mesh;
+use orbweave_ingress::proxies::TrustedProxies;
+use orbweave_ingress::tls::Tls;
+use orbweave_ingress::{CallFailure, RouteTable, Traffic};
+use orbweave_model::{NodeId, WorkloadName};
+use orbweave_net::{Net, RecvStream, SendStream, StreamKind};
+use orbweave_wasm::Service;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::net::TcpListener;
+use tokio::sync::watch;
+
+/// The node as `orbweave-ingress` sees it. It is cloned for each request, so it is a single pointer.
+#[derive(Clone)]
+pub struct IngressHandle(Arc<Inner>);
+
+struct Inner {
+    actor: ActorHandle,
+    net: Net,
+    routes: Routes,
+    services: Services,
+}
+
+impl IngressHandle {
+    pub fn new(actor: ActorHandle, net: Net, routes: Routes, services: Services) -> Self {
+        Self(Arc::new(Inner { actor, net, routes, services }))
+    }
+}
+
+/// The ports of a node's ingress.
+pub struct Front {
+    /// In the clear.
+    pub http: TcpListener,
+    /// With the operator's certificate, if there is one.
+    pub https: Option<(TcpListener, Tls)>,
+    /// Whose word about a client counts.
+    pub proxies: TrustedProxies,
+}
+
+/// Serves all ports until the node stops; then requests may finish.
+pub async fn serve_front(handle: IngressHandle, front: Front) {
+    let Front { http, https, proxies } = front;
+    first_routes(&handle).await;
+    let in_clear = Door { proxies: proxies.clone(), ..Door::default() };
+    let in_clear = listener::serve(handle.clone(), http, in_clear, handle.0.actor.stopped());
+    let Some((https, tls)) = https else { return in_clear.await };
+    let door = Door { tls: Some(tls.acceptor()), proxies, ..Door::default() };
+    let encrypted = listener::serve(handle.clone(), https, door, handle.0.actor.stopped());
+    let renewing = tokio::spawn(tls.follow());
+    tokio::join!(in_clear, encrypted);
+    renewing.abort();
+}
+
+/// Waits for the route table that the node builds from its disk. The empty table before it would yield 404.
+async fn first_routes(handle: &IngressHandle) {
+    let mut versions = handle.route_changes();
+    tokio::select! {
+        _ = versions.wait_for(|version| *version > 0) => {}
+        () = handle.0.actor.stopped() => {}
+    }
+}
+
+/// Calls an exported function at the best live replica, arguments and result in WAVE.
+pub async fn call(
+    handle: &IngressHandle,
+    workload: &WorkloadName,
+    function: &str,
+    wave_args: &str,
+    deadline: Duration,
+) -> Result<(String, NodeId), CallFailure> {
+    first_routes(handle).await;
+    let args = Values::Wave(wave_args.to_owned());
+    let Called { result, node } = invoke::call(handle, workload, function, &args, deadline).await?;
+    match result {
+        Values::Wave(text) => Ok((text, node)),
+        Values::Encoded(_) => {
+            Err(CallFailure::Broken { node, why: "it answered in another encoding".to_owned() })
+        }
+    }
+}
+
+/// The same with encoded values, as a component that imports the function sends them.
+pub async fn call_encoded(
+    handle: &IngressHandle,
+    workload: &WorkloadName,
+    function: &str,
+    params: Vec<u8>,
+    deadline: Duration,
+) -> Result<Vec<u8>, CallFailure> {
+    let args = Values::Encoded(params);
+    let Called { result, node } = invoke::call(handle, workload, function, &args, deadline).await?;
+    match result {
+        Values::Encoded(bytes) => Ok(bytes),
+        Values::Wave(_) => {
+            Err(CallFailure::Broken { node, why: "it answered in another encoding".to_owned() })
+        }
+    }
+}
+
+impl Mesh for IngressHandle {
+    type Send = SendStream;
+    type Recv = RecvStream;
+    type Service = Service;
+
+    fn id(&self) -> NodeId {
+        self.0.actor.id()
+    }
+
+    fn routes(&self) -> Arc<RouteTable> {
+        self.0.routes.current()
+    }
+
+    fn route_changes(&self) -> watch::Receiver<u64> {
+        self.0.routes.changes()
+    }
+
+    fn local(&self, workload: &WorkloadName) -> Option<Service> {
+        self.0.services.local_service(workload)
+    }
+
+    async fn open(&self, peer: NodeId, kind: StreamKind) -> Result<(SendStream, RecvStream), String> {
+        self.0.net.open(peer, kind).await.map_err(|e| e.to_string())
+    }
+
+    fn traffic(&self) -> &Arc<Traffic> {
+        self.0.services.traffic()
+    }
+}

@@ -1,0 +1,81 @@
+//! The services that run on this node.
+
+use arc_swap::ArcSwap;
+use orbweave_ingress::Traffic;
+use orbweave_model::{InstanceId, WorkloadName};
+use orbweave_wasm::Service;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+/// The running replicas by workload and slot. Clones share them.
+#[derive(Clone)]
+pub struct Services(Arc<Inner>);
+
+struct Inner {
+    services: ArcSwap<BTreeMap<(WorkloadName, u32), (InstanceId, Service)>>,
+    next_service: AtomicU64,
+    traffic: Arc<Traffic>,
+}
+
+impl Services {
+    /// An empty set, which reports each new replica to `traffic`.
+    pub fn new(traffic: Arc<Traffic>) -> Self {
+        Self(Arc::new(Inner { services: ArcSwap::default(), next_service: AtomicU64::new(0), traffic }))
+    }
+
+    /// The request statistics and load balancer of this node.
+    pub fn traffic(&self) -> &Arc<Traffic> {
+        &self.0.traffic
+    }
+
+    /// A service of this workload that runs here, in turn where there are several.
+    pub fn local_service(&self, workload: &WorkloadName) -> Option<Service> {
+        let services = self.0.services.load();
+        let first = (workload.clone(), 0);
+        let mut mine = services.range(first..).take_while(|((name, _), _)| name == workload);
+        let count = mine.clone().count() as u64;
+        if count < 2 {
+            return mine.next().map(|(_, (_, service))| service.clone());
+        }
+        let turn = self.0.next_service.fetch_add(1, Ordering::Relaxed) % count;
+        mine.nth(turn as usize).map(|(_, (_, service))| service.clone())
+    }
+
+    /// What can be called of a workload that runs here.
+    pub fn functions(&self, workload: &WorkloadName) -> Vec<String> {
+        let service = self.local_service(workload);
+        service.iter().flat_map(|service| &service.exports().functions).map(ToString::to_string).collect()
+    }
+
+    /// A service runs now.
+    pub fn add_service(&self, workload: WorkloadName, slot: u32, instance: InstanceId, service: Service) {
+        self.traffic().service_started(&workload);
+        self.0.services.rcu(|services| {
+            let mut services = BTreeMap::clone(services);
+            services.insert((workload.clone(), slot), (instance, service.clone()));
+            services
+        });
+    }
+
+    /// A service takes no more calls.
+    pub fn remove_service(&self, instance: InstanceId) {
+        self.0.services.rcu(|services| {
+            let mut services = BTreeMap::clone(services);
+            services.retain(|_, (id, _)| *id != instance);
+            services
+        });
+    }
+
+    /// All services ended.
+    pub fn remove_all_services(&self) {
+        self.0.services.store(Arc::default());
+    }
+
+    /// The service of one instance, while it runs.
+    pub fn service(&self, workload: &WorkloadName, slot: u32, instance: InstanceId) -> Option<Service> {
+        let services = self.0.services.load();
+        let (running, service) = services.get(&(workload.clone(), slot))?;
+        (*running == instance).then(|| service.clone())
+    }
+}

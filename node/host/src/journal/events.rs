@@ -1,0 +1,151 @@
+//! The node's recent events.
+
+use super::history::History;
+use crate::clock::wall_now;
+use crate::view::millis;
+use orbweave_api::event::{Event, EventKind};
+use orbweave_api::finding::Finding;
+use orbweave_core::event;
+use orbweave_ingress::TrafficEvent;
+use orbweave_model::NodeId;
+use std::sync::Arc;
+use tokio::sync::broadcast;
+
+/// The number of events that a node retains.
+const EVENTS_KEPT: usize = 4_096;
+
+/// Records events and passes them to subscribers. Clones share the events.
+#[derive(Clone)]
+pub struct EventLog {
+    id: NodeId,
+    events: Arc<History<Event>>,
+}
+
+impl EventLog {
+    /// An empty log for node `id`.
+    pub fn new(id: NodeId) -> Self {
+        Self { id, events: Arc::new(History::new(EVENTS_KEPT)) }
+    }
+
+    /// Returns the retained events, and a receiver of later ones.
+    pub fn listen(&self) -> (Vec<Event>, broadcast::Receiver<Event>) {
+        self.events.listen(|_| true)
+    }
+
+    /// Keeps an event of the node and tells those who listen.
+    pub fn record(&self, event: event::Event) {
+        self.keep(from_core(wall_now().0, self.id, event));
+    }
+
+    pub fn keep(&self, event: Event) {
+        match &event.cause {
+            Some(cause) => tracing::info!(kind = %event.kind, %cause, "{}", event.text),
+            None => tracing::info!(kind = %event.kind, "{}", event.text),
+        }
+        self.events.push(event);
+    }
+
+    /// A peer was turned away, or turned us away.
+    pub fn peer_refused(&self, peer: Option<NodeId>, reason: String) {
+        let mut event = Event::new(wall_now().0, self.id, EventKind::PeerRefused, "a peer was refused");
+        (event.about, event.cause) = (peer, Some(reason));
+        self.keep(event);
+    }
+
+    /// The events that are kept and pass, oldest first.
+    pub fn events_that(&self, pass: impl Fn(&Event) -> bool) -> Vec<Event> {
+        self.events.listen(pass).0
+    }
+
+    /// Something begins to be wrong with this node.
+    pub fn found(&self, finding: &Finding) {
+        let mut event = Event::new(wall_now().0, self.id, EventKind::Trouble, finding.what.clone());
+        event.cause = finding.fix.as_ref().map(|fix| format!("to mend it: {fix}"));
+        self.keep(event);
+    }
+
+    /// Records an event of the ingress.
+    pub fn traffic_event(&self, event: TrafficEvent) {
+        let event = match event {
+            TrafficEvent::Retried { workload, from, to, why } => Event {
+                workload: Some(workload),
+                about: Some(from),
+                cause: Some(why),
+                ..Event::new(
+                    wall_now().0,
+                    self.id,
+                    EventKind::RequestRetried,
+                    format!("a request went from {} to {}", from.short(), to.short()),
+                )
+            },
+            TrafficEvent::FirstAnswer { workload } => Event {
+                workload: Some(workload.clone()),
+                ..Event::new(
+                    wall_now().0,
+                    self.id,
+                    EventKind::AnsweredFirstRequest,
+                    format!("{workload} answered for the first time here"),
+                )
+            },
+        };
+        self.keep(event);
+    }
+}
+
+/// A core event with its time and place.
+fn from_core(at_ms: u64, node: NodeId, event: event::Event) -> Event {
+    use event::EventKind as K;
+    let kind = match event.kind {
+        K::LinkUp => EventKind::LinkUp,
+        K::LinkDown => EventKind::LinkDown,
+        K::MemberUp => EventKind::MemberUp,
+        K::MemberSuspect => EventKind::MemberSuspect,
+        K::MemberDown => EventKind::MemberDown,
+        K::WorkloadAccepted => EventKind::WorkloadAccepted,
+        K::WorkloadDeleted => EventKind::WorkloadDeleted,
+        K::OfferSent => EventKind::OfferSent,
+        K::OfferAccepted => EventKind::OfferAccepted,
+        K::OfferRefused => EventKind::OfferRefused,
+        K::Claim => EventKind::Claim,
+        K::ClaimReleased => EventKind::ClaimReleased,
+        K::FetchStarted => EventKind::FetchStarted,
+        K::FetchDone => EventKind::FetchDone,
+        K::FetchFailed => EventKind::FetchFailed,
+        K::Compiled => EventKind::Compiled,
+        K::Started => EventKind::Started,
+        K::Failed => EventKind::Failed,
+        K::Drained => EventKind::Drained,
+        K::Stopped => EventKind::Stopped,
+        K::ReleaseRefused => EventKind::ReleaseRefused,
+        K::RecordRefused => EventKind::RecordRefused,
+        K::SelfDoubt => EventKind::SelfDoubt,
+        K::SelfDoubtOver => EventKind::SelfDoubtOver,
+        K::Cordon => EventKind::Cordon,
+        K::Quota => EventKind::Quota,
+        K::RolledBack => EventKind::RolledBack,
+        K::ZoneUp => EventKind::ZoneUp,
+        K::ZoneLost => EventKind::ZoneLost,
+        K::ZoneSplit => EventKind::ZoneSplit,
+        K::Allotted => EventKind::Allotted,
+        K::HandedOver => EventKind::HandedOver,
+        K::JobRefused => EventKind::JobRefused,
+        K::JobOver => EventKind::JobOver,
+        K::Clock => EventKind::Clock,
+        K::Twin => EventKind::Twin,
+        K::DiskFailed => EventKind::DiskFailed,
+        K::DiskBack => EventKind::DiskBack,
+        K::MessagesWait => EventKind::MessagesWait,
+        K::MessageExpired => EventKind::MessageExpired,
+        K::MessageDropped => EventKind::MessageDropped,
+    };
+    Event {
+        workload: event.workload,
+        slot: event.slot,
+        epoch: event.epoch,
+        instance: event.instance,
+        about: event.about,
+        took_ms: event.took.map(millis),
+        cause: event.cause,
+        ..Event::new(at_ms, node, kind, event.text)
+    }
+}

@@ -1,0 +1,199 @@
+//! The addresses of this node and of its peers: DNS names, port mappings and node records, kept up to date
+//! in the network layer and in the node.
+
+mod book;
+mod own;
+mod peers;
+mod port_mapping;
+mod refusals;
+mod report;
+
+pub use own::resolve;
+pub(crate) use own::{OwnState, record_entries};
+pub(crate) use port_mapping::Mapping;
+pub(crate) use refusals::{OTHER_MESH, is_reportable_refusal};
+pub(crate) use report::{paths, working_peers};
+
+use crate::inbox::ActorHandle;
+use orbweave_input::address::HostPort;
+use orbweave_model::NodeId;
+use orbweave_net::{EmulatedLinks, Net, PeerAddress, traversal};
+use socket2::{Domain, Socket, Type};
+use std::collections::BTreeMap;
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+use tokio::sync::{Notify, watch};
+use tokio::task::JoinHandle;
+
+/// The kernel lowers this to `net.core.somaxconn`.
+const BACKLOG: i32 = i32::MAX;
+/// How long a new ticket waits for the first DNS lookups and port mappings.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(5);
+/// A first DNS lookup that is still running this long after the start is reported: it can take 12 s to fail.
+pub(crate) const LOOKUP_GRACE: Duration = Duration::from_secs(2);
+/// How long dropped relay packets are reported after the last one was noticed.
+const DROPS_REPORTED_FOR: Duration = Duration::from_secs(60);
+
+/// How a node reaches its peers and is reached by them. Start from the default.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct NetworkOptions {
+    /// Addresses at which other nodes reach this one, in addition to those that it finds itself.
+    pub advertise: Vec<HostPort>,
+    /// Peers that are known by DNS name.
+    pub named_peers: Vec<(NodeId, HostPort)>,
+    /// Do not relay for other members.
+    pub no_relay: bool,
+    /// The relay's rate limit for each peer, if it is not the default.
+    pub relay_bytes_per_s: Option<u64>,
+    /// An additional TCP port for peers that cannot use UDP.
+    pub fallback_port: Option<u16>,
+    /// Request a port mapping from the router.
+    pub port_mapping: bool,
+}
+
+impl NetworkOptions {
+    pub(crate) fn traversal(
+        &self,
+        is_scheduled: bool,
+        emulated: Option<EmulatedLinks>,
+    ) -> traversal::Options {
+        let mut options = traversal::Options::default();
+        let limit = self.relay_bytes_per_s.or(options.relay_bytes_per_s);
+        options.relay_bytes_per_s = limit.filter(|_| !self.no_relay && !is_scheduled);
+        options.fallback_port = self.fallback_port;
+        options.is_scheduled = is_scheduled;
+        options.emulated = emulated;
+        options
+    }
+}
+
+/// State that the tasks of this module share with the rest of the driver.
+pub struct Network {
+    pub(crate) options: NetworkOptions,
+    /// The relay's rate limit for each peer; none if this node does not relay.
+    pub(crate) relay_bytes_per_s: Option<u64>,
+    /// Peers from `--peer` and from the join ticket.
+    configured: BTreeMap<NodeId, Vec<HostPort>>,
+    own: watch::Sender<OwnState>,
+    /// Names from `--peer` that do not resolve, each with the error; none during the first lookup.
+    unresolved_peers: Mutex<Vec<(NodeId, HostPort, Option<String>)>>,
+    pub(crate) started: Instant,
+    records_changed: Notify,
+    /// The relay's count of dropped packets, and when it last grew.
+    drops: Mutex<(u64, Option<Instant>)>,
+}
+
+impl Network {
+    pub(crate) fn new(
+        options: NetworkOptions,
+        peers: &[PeerAddress],
+        relay_bytes_per_s: Option<u64>,
+    ) -> Self {
+        let mut configured = BTreeMap::<NodeId, Vec<HostPort>>::new();
+        for (node, name) in &options.named_peers {
+            configured.entry(*node).or_default().push(name.clone());
+        }
+        for peer in peers {
+            configured
+                .entry(peer.node)
+                .or_default()
+                .extend(peer.addresses.iter().copied().map(HostPort::Socket));
+        }
+        let pending = options.named_peers.iter().map(|(node, name)| (*node, name.clone(), None)).collect();
+        Self {
+            own: watch::Sender::new(OwnState::new(&options)),
+            options,
+            relay_bytes_per_s,
+            configured,
+            unresolved_peers: Mutex::new(pending),
+            started: Instant::now(),
+            records_changed: Notify::new(),
+            drops: Mutex::default(),
+        }
+    }
+
+    /// Whether `--peer` or the join ticket names this peer.
+    pub(crate) fn is_configured(&self, peer: NodeId) -> bool {
+        self.configured.contains_key(&peer)
+    }
+
+    /// Notifies the task that follows the members' addresses.
+    pub(crate) fn on_records_changed(&self) {
+        self.records_changed.notify_one();
+    }
+
+    pub(crate) fn own(&self) -> OwnState {
+        self.own.borrow().clone()
+    }
+
+    pub(crate) fn unresolved_peers(&self) -> Vec<(NodeId, HostPort, Option<String>)> {
+        self.unresolved_peers.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Just after the start, waits until each configured name has a result or is overdue.
+    pub(crate) async fn await_first_lookups(&self) {
+        let is_pending = self.unresolved_peers().iter().any(|(_, _, error)| error.is_none());
+        if is_pending || !self.own().is_settled() {
+            tokio::time::sleep_until((self.started + LOOKUP_GRACE).into()).await;
+        }
+    }
+
+    /// Whether the relay's count of dropped packets, which is `count` now, grew recently.
+    pub(crate) fn is_dropping(&self, count: u64) -> bool {
+        let mut drops = self.drops.lock().unwrap_or_else(PoisonError::into_inner);
+        if count > drops.0 {
+            *drops = (count, Some(Instant::now()));
+        }
+        drops.1.is_some_and(|at| at.elapsed() < DROPS_REPORTED_FOR)
+    }
+}
+
+/// The address state, with the actor and the network layer that it keeps up to date.
+#[derive(Clone)]
+pub struct NetworkHandle {
+    pub actor: ActorHandle,
+    pub net: Net,
+    pub state: Arc<Network>,
+}
+
+/// Starts the tasks. The returned one ends after the node has stopped and its port mappings are released.
+pub(crate) fn start(handle: &NetworkHandle, listen: SocketAddr) -> JoinHandle<()> {
+    tokio::spawn(own::publish(handle.clone()));
+    tokio::spawn(own::resolve_advertised(handle.clone(), listen));
+    tokio::spawn(peers::follow(handle.clone()));
+    tokio::spawn(port_mapping::maintain(handle.clone(), listen))
+}
+
+/// The addresses for a new ticket. Just after the start, waits for advertised names and port mappings.
+pub(crate) async fn ticket_addresses(handle: &NetworkHandle) -> Vec<SocketAddr> {
+    let mut own = handle.state.own.subscribe();
+    let _ = tokio::time::timeout(SETTLE_TIMEOUT, own.wait_for(OwnState::is_settled)).await.map(drop);
+    let published = handle.actor.ask(|node| {
+        node.members().into_iter().map(|member| (member.node, member.info.socket_addresses())).collect()
+    });
+    handle.net.ticket_addresses(&published.await.unwrap_or_default())
+}
+
+/// The address that stands for all interfaces: `::`, or `0.0.0.0` on a host without IPv6.
+pub fn wildcard() -> IpAddr {
+    match UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0)) {
+        Ok(_) => Ipv6Addr::UNSPECIFIED.into(),
+        Err(_) => Ipv4Addr::UNSPECIFIED.into(),
+    }
+}
+
+/// Opens a non-blocking TCP listener. On `::` it accepts IPv4 too, regardless of `net.ipv6.bindv6only`.
+pub fn listen_tcp(address: SocketAddr) -> io::Result<TcpListener> {
+    let socket = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
+    if address.is_ipv6() && address.ip().is_unspecified() {
+        socket.set_only_v6(false)?;
+    }
+    socket.set_reuse_address(true)?;
+    socket.set_nonblocking(true)?;
+    socket.bind(&address.into())?;
+    socket.listen(BACKLOG)?;
+    Ok(socket.into())
+}

@@ -1,0 +1,205 @@
+//! This node's addresses: resolves `--advertise`, and publishes changes in the node record.
+
+use super::NetworkHandle;
+use super::{Mapping, NetworkOptions};
+use crate::inbox::Report;
+use futures::future::join_all;
+use orbweave_input::address::{HostPort, is_unicast};
+use orbweave_model::limit::ADDRESSES_MAX;
+use std::io;
+use std::net::{SocketAddr, ToSocketAddrs};
+use std::time::Duration;
+use tokio::sync::Semaphore;
+use tokio::time::{sleep, timeout};
+
+/// Between two lookups of an advertised name.
+const REFRESH: Duration = Duration::from_secs(30);
+/// The same after a failure.
+const RETRY: Duration = Duration::from_secs(5);
+/// Long enough for the system resolver to try a second name server.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(12);
+/// Addresses taken from one name, for each IP family.
+const FAMILY_ADDRESSES_MAX: usize = 4;
+/// Threads that may be blocked in the system resolver.
+const LOOKUPS_MAX: usize = 16;
+
+static LOOKUPS: Semaphore = Semaphore::const_new(LOOKUPS_MAX);
+
+/// The addresses that the operator or the router assigned to this node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct OwnState {
+    /// One for each `--advertise`.
+    pub advertised: Vec<Resolution>,
+    /// None without `--port-mapping`.
+    pub mapping: Option<Mapping>,
+}
+
+/// An advertised address and the result of resolving it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Resolution {
+    pub target: HostPort,
+    /// From the last successful lookup: an outage of DNS does not withdraw them.
+    pub addresses: Vec<SocketAddr>,
+    /// Why the last lookup failed.
+    pub error: Option<String>,
+}
+
+impl OwnState {
+    pub(super) fn new(options: &NetworkOptions) -> Self {
+        let unresolved = |target: &HostPort| Resolution {
+            target: target.clone(),
+            addresses: target.socket().into_iter().collect(),
+            error: None,
+        };
+        Self {
+            advertised: options.advertise.iter().map(unresolved).collect(),
+            mapping: options.port_mapping.then_some(Mapping::Pending),
+        }
+    }
+
+    /// Advertised addresses, then mapped ones.
+    pub fn addresses(&self) -> Vec<SocketAddr> {
+        let advertised = self.advertised.iter().flat_map(|resolution| resolution.addresses.iter().copied());
+        let mut all = Vec::new();
+        for address in advertised.chain(self.mapping.iter().flat_map(Mapping::addresses)) {
+            if !all.contains(&address) {
+                all.push(address);
+            }
+        }
+        all
+    }
+
+    /// Whether every lookup and the port mapping have succeeded or failed once.
+    pub(super) fn is_settled(&self) -> bool {
+        self.mapping != Some(Mapping::Pending)
+            && self.advertised.iter().all(|name| !name.addresses.is_empty() || name.error.is_some())
+    }
+}
+
+/// Changes the state, and passes its addresses on to the network layer.
+pub(super) fn update(handle: &NetworkHandle, change: impl FnOnce(&mut OwnState)) {
+    handle.state.own.send_modify(|own| {
+        let before = own.addresses();
+        change(own);
+        if own.addresses() != before {
+            handle.net.set_advertised(own.addresses());
+        }
+    });
+}
+
+/// The addresses for the node record: advertised names first, so that they survive the limit.
+pub fn record_entries(
+    advertise: &[HostPort],
+    fallback_port: Option<u16>,
+    addresses: &[SocketAddr],
+) -> Vec<String> {
+    let names = advertise.iter().filter_map(|target| {
+        let HostPort::Name(name, port) = target else { return None };
+        let ports = [*port].into_iter().chain(fallback_port.filter(|other| other != port));
+        Some(ports.map(move |port| format!("{name}:{port}")))
+    });
+    names.flatten().chain(addresses.iter().map(ToString::to_string)).take(ADDRESSES_MAX).collect()
+}
+
+/// Passes each change of the addresses on to the node.
+pub(super) async fn publish(handle: NetworkHandle) {
+    let mut addresses = handle.net.addresses();
+    loop {
+        let options = &handle.state.options;
+        let entries =
+            record_entries(&options.advertise, options.fallback_port, &addresses.borrow_and_update());
+        if handle.actor.reports().send(Report::Addresses(entries)).await.is_err() {
+            return;
+        }
+        tokio::select! {
+            changed = addresses.changed() => if changed.is_err() { return },
+            () = handle.actor.stopped() => return,
+        }
+    }
+}
+
+/// Resolves the advertised names periodically.
+pub(super) async fn resolve_advertised(handle: NetworkHandle, listen: SocketAddr) {
+    let targets = &handle.state.options.advertise;
+    let follow = async |index: usize, target: &HostPort| {
+        while target.socket().is_none() {
+            let result = resolve(target).await.and_then(|found| without_loopback(found, listen));
+            let pause = if result.is_ok() { REFRESH } else { RETRY };
+            update(&handle, |own| {
+                let Some(resolution) = own.advertised.get_mut(index) else { return };
+                resolution.error = result.as_ref().err().map(ToString::to_string);
+                if let Ok(addresses) = result {
+                    resolution.addresses = addresses;
+                }
+            });
+            sleep(pause).await;
+        }
+    };
+    tokio::select! {
+        _ = join_all(targets.iter().enumerate().map(|(index, target)| follow(index, target))) => {}
+        () = handle.actor.stopped() => {}
+    }
+}
+
+/// `/etc/hosts` often maps a machine's own name to 127.0.1.1, which is useless to other machines.
+fn without_loopback(mut addresses: Vec<SocketAddr>, listen: SocketAddr) -> io::Result<Vec<SocketAddr>> {
+    addresses.retain(|address| listen.ip().is_loopback() || !address.ip().is_loopback());
+    if addresses.is_empty() {
+        return Err(io::Error::other("it has only loopback addresses on this machine (see /etc/hosts)"));
+    }
+    Ok(addresses)
+}
+
+/// The addresses of a target, sorted and never empty. A name is looked up with the system resolver.
+pub async fn resolve(target: &HostPort) -> io::Result<Vec<SocketAddr>> {
+    let name = match target {
+        HostPort::Socket(address) => return Ok(vec![*address]),
+        HostPort::Name(name, port) => (name.clone(), *port),
+    };
+    let lookup = async {
+        let permit = LOOKUPS.acquire().await.map_err(io::Error::other)?;
+        // The thread holds the permit, because a lookup cannot be cancelled.
+        let blocking = tokio::task::spawn_blocking(move || {
+            let _permit = permit;
+            name.to_socket_addrs()
+        });
+        blocking.await.map_err(io::Error::other)?
+    };
+    let found = timeout(LOOKUP_TIMEOUT, lookup).await;
+    let found = found.map_err(|_| io::Error::new(io::ErrorKind::TimedOut, "the DNS lookup timed out"))??;
+    let mut found: Vec<SocketAddr> = found.filter(|address| is_unicast(address.ip())).collect();
+    // Name servers rotate their records, which must not count as a change.
+    found.sort_unstable();
+    found.dedup();
+    let family = |is_ipv4: bool| {
+        found.iter().copied().filter(move |address| address.is_ipv4() == is_ipv4).take(FAMILY_ADDRESSES_MAX)
+    };
+    let addresses: Vec<SocketAddr> = family(true).chain(family(false)).collect();
+    if addresses.is_empty() {
+        return Err(io::Error::other("the name has no usable address"));
+    }
+    Ok(addresses)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn advertised_names_stay_in_a_full_record() {
+        let advertise = ["192.0.2.1:8081", "seed.example:443"].map(|text| text.parse().unwrap());
+        let addresses: Vec<SocketAddr> = (1..=16).map(|last| ([192, 0, 2, last], 8081).into()).collect();
+        let entries = record_entries(&advertise, Some(8443), &addresses);
+        assert_eq!(entries.len(), ADDRESSES_MAX);
+        assert_eq!(entries[..3], ["seed.example:443", "seed.example:8443", "192.0.2.1:8081"]);
+    }
+
+    #[test]
+    fn a_name_that_resolves_to_loopback_is_advertised_only_by_a_node_on_loopback() {
+        let at = |text: &str| text.parse::<SocketAddr>().unwrap();
+        let (local, public) = (at("127.0.1.1:8081"), at("192.0.2.1:8081"));
+        assert_eq!(without_loopback(vec![local, public], at("[::]:8081")).unwrap(), [public]);
+        assert!(without_loopback(vec![local], at("[::]:8081")).is_err());
+        assert_eq!(without_loopback(vec![local], local).unwrap(), [local]);
+    }
+}

@@ -1,0 +1,119 @@
+//! `--port-mapping`: has the router forward the mesh port, by PCP, NAT-PMP or UPnP.
+
+use super::NetworkHandle;
+use super::own;
+use orbweave_input::address::is_private;
+use portmapper::{Client, Config, Protocol};
+use std::collections::BTreeSet;
+use std::net::{IpAddr, SocketAddr};
+use std::num::NonZeroU16;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+/// How long the router has to grant a mapping.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
+/// Between two attempts, and between two checks whether this machine moved to another network.
+const RETRY: Duration = Duration::from_secs(30);
+/// How long a stopping node waits for the router to remove its mappings.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
+const EXPIRED: &str = "the mapping expired";
+
+/// The state of the port mapping.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Mapping {
+    /// The first attempt is running.
+    Pending,
+    /// The router's external addresses. It may choose a different port for each transport.
+    Mapped { udp: Option<SocketAddr>, tcp: Option<SocketAddr> },
+    /// There is no mapping, for this reason.
+    Failed(String),
+}
+
+impl Mapping {
+    pub fn addresses(&self) -> Vec<SocketAddr> {
+        match self {
+            Self::Mapped { udp, tcp } => udp.iter().chain(tcp).copied().collect(),
+            Self::Pending | Self::Failed(_) => Vec::new(),
+        }
+    }
+}
+
+/// Keeps the port mapped until the node stops, if the operator asked for that.
+pub(super) async fn maintain(handle: NetworkHandle, listen: SocketAddr) {
+    let Some(port) = NonZeroU16::new(listen.port()).filter(|_| handle.state.options.port_mapping) else {
+        return;
+    };
+    let ip = listen.ip().to_canonical();
+    if ip.is_loopback() || (ip.is_ipv6() && !ip.is_unspecified()) {
+        let why = format!("the node listens only on {ip}, to which a router cannot forward IPv4");
+        return own::update(&handle, |own| own.mapping = Some(Mapping::Failed(why)));
+    }
+    let [udp, tcp] =
+        [Protocol::Udp, Protocol::Tcp].map(|protocol| Client::new(Config { protocol, ..Config::default() }));
+    tokio::select! {
+        () = follow(&handle, &udp, &tcp, port) => {}
+        () = handle.actor.stopped() => {}
+    }
+    let _ = timeout(RELEASE_TIMEOUT, async { tokio::join!(release(&udp), release(&tcp)) }).await;
+}
+
+/// The clients renew their mappings themselves.
+async fn follow(handle: &NetworkHandle, udp: &Client, tcp: &Client, port: NonZeroU16) {
+    let (mut udp_address, mut tcp_address) = (udp.watch_external_address(), tcp.watch_external_address());
+    let mut network = lan_addresses(handle);
+    loop {
+        let (udp_result, tcp_result) = tokio::join!(request(udp, port), request(tcp, port));
+        let mapping = match (*udp_address.borrow_and_update(), *tcp_address.borrow_and_update()) {
+            (None, None) => Mapping::Failed(udp_result.and(tcp_result).err().unwrap_or(EXPIRED).to_owned()),
+            (udp, tcp) => Mapping::Mapped { udp: udp.map(Into::into), tcp: tcp.map(Into::into) },
+        };
+        own::update(handle, |own| own.mapping = Some(mapping));
+        tokio::select! {
+            Ok(()) = udp_address.changed() => {}
+            Ok(()) = tcp_address.changed() => {}
+            () = sleep(RETRY) => {}
+        }
+        let now = lan_addresses(handle);
+        if std::mem::replace(&mut network, now) != network {
+            tokio::join!(release(udp), release(tcp));
+        }
+    }
+}
+
+/// Requests a mapping unless there is one.
+async fn request(client: &Client, port: NonZeroU16) -> Result<(), &'static str> {
+    let mut address = client.watch_external_address();
+    if address.borrow().is_some() {
+        return Ok(());
+    }
+    // Without a probe the client tries only UPnP.
+    let Ok(Ok(protocols)) = client.probe().await else { return Err("this machine has no IPv4 gateway") };
+    if !(protocols.upnp || protocols.pcp || protocols.nat_pmp) {
+        return Err("the router does not respond to UPnP, NAT-PMP or PCP");
+    }
+    client.update_local_port(port);
+    match timeout(REQUEST_TIMEOUT, address.wait_for(Option::is_some)).await {
+        Ok(Ok(_)) => Ok(()),
+        _ => Err("the router refused the request"),
+    }
+}
+
+async fn release(client: &Client) {
+    let is_mapped = client.watch_external_address().borrow().is_some();
+    client.deactivate();
+    if is_mapped {
+        // The client handles commands in order, so the probe ends after the release.
+        let _ = client.probe().await;
+    }
+}
+
+/// The private IPv4 addresses of this machine. A mapping is useless once they change.
+fn lan_addresses(handle: &NetworkHandle) -> BTreeSet<IpAddr> {
+    // Behind two routers the mapped address is private too.
+    let assigned: Vec<IpAddr> = handle.state.own().addresses().iter().map(SocketAddr::ip).collect();
+    let all = handle.net.addresses().borrow().clone();
+    all.iter()
+        .map(SocketAddr::ip)
+        .filter(|ip| ip.is_ipv4() && is_private(*ip) && !assigned.contains(ip))
+        .collect()
+}

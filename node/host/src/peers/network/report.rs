@@ -1,0 +1,98 @@
+//! The paths of this node's links, for the admin API.
+
+use super::NetworkHandle;
+use super::record_entries;
+use orbweave_api::paths::{Nat, NetworkView, PathKind, PathReason, PathView, Paths, PeerPathView};
+use orbweave_core::Node;
+use orbweave_model::NodeId;
+use orbweave_net::traversal::{self, PeerPath, Reason};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// This node's addresses, and the path to every member that has not left.
+pub async fn paths(handle: &NetworkHandle) -> Paths {
+    let report = handle.net.paths();
+    let (network, found) = (&handle.state, report.peers);
+    let own = network.own();
+    let unresolved = own.advertised.iter().filter(|name| name.addresses.is_empty());
+    let view = NetworkView {
+        addresses: record_entries(
+            &network.options.advertise,
+            network.options.fallback_port,
+            &handle.net.addresses().borrow(),
+        ),
+        observed: report.observed,
+        nat: match report.nat {
+            traversal::Nat::Unknown => Nat::Unknown,
+            traversal::Nat::None => Nat::None,
+            traversal::Nat::Consistent => Nat::Consistent,
+            traversal::Nat::Undetermined => Nat::Undetermined,
+            traversal::Nat::Symmetric => Nat::Symmetric,
+        },
+        relay_bytes_per_second: network.relay_bytes_per_s,
+        fallback_port: network.options.fallback_port,
+        mapped: own.mapping.as_ref().map(|mapping| mapping.addresses()),
+        proxy: traversal::proxy(),
+        unresolved: unresolved.map(|name| name.target.to_string()).collect(),
+    };
+    let peers = handle.actor.ask(move |node| peer_paths(node, &found)).await.unwrap_or_default();
+    Paths { network: view, peers }
+}
+
+/// The linked peers that have a working path. A link outlasts its path until it times out.
+pub fn working_peers(handle: &NetworkHandle) -> Vec<NodeId> {
+    let lost = handle.net.paths().peers.into_iter().filter(|path| path.path == traversal::PathKind::None);
+    let lost: BTreeSet<NodeId> = lost.map(|path| path.peer).collect();
+    handle.net.peers().into_iter().filter(|peer| !lost.contains(peer)).collect()
+}
+
+fn peer_paths(node: &Node, found: &[PeerPath]) -> Vec<PeerPathView> {
+    let mut paths = BTreeMap::new();
+    let members = node.members();
+    for member in &members {
+        if member.node != node.id() && member.info.left != Some(true) {
+            let is_scheduled = member.info.is_scheduled() || node.is_scheduled(node.id());
+            let (reason, why) = if is_scheduled {
+                (PathReason::OutOfContact, "the link is scheduled, and there is no contact now")
+            } else if member.info.zone != node.zone() {
+                (PathReason::OtherZone, "it is in another zone, and only gateways link zones")
+            } else {
+                (PathReason::NoLink, "there is no link")
+            };
+            paths.insert(member.node, PathView::new(PathKind::None, reason, why));
+        }
+    }
+    paths.extend(found.iter().map(|path| (path.peer, view(path, |id| node.name(id)))));
+    let mut peers: Vec<PeerPathView> =
+        paths.into_iter().map(|(peer, path)| PeerPathView { peer, name: node.name(peer), path }).collect();
+    peers.sort_by(|a, b| a.name.cmp(&b.name));
+    peers
+}
+
+fn view(path: &PeerPath, name: impl Fn(NodeId) -> String) -> PathView {
+    let (reason, why) = match &path.reason {
+        Reason::Direct => (PathReason::Dialled, "UDP worked when the link was opened".to_owned()),
+        Reason::Upgraded => (PathReason::Upgraded, "found by hole punching or at a new address".to_owned()),
+        Reason::UdpFailed => (PathReason::UdpFailed, "no response over UDP".to_owned()),
+        Reason::NoDirectPath => (PathReason::NoDirectPath, "no response to direct probes".to_owned()),
+        Reason::RelayRefused { by } => {
+            (PathReason::RelayRefused, format!("no direct path, and {} does not relay", name(*by)))
+        }
+        Reason::Silent => (PathReason::Silent, "no response on any path".to_owned()),
+    };
+    let mut view = PathView::new(PathKind::None, reason, &why);
+    if let Reason::RelayRefused { by } = &path.reason {
+        view.refused_by = Some(name(*by));
+    }
+    match &path.path {
+        traversal::PathKind::Direct(address) => {
+            (view.kind, view.address) = (PathKind::Direct, Some(*address))
+        }
+        traversal::PathKind::Tcp => view.kind = PathKind::Tcp,
+        traversal::PathKind::Relayed { via, hops } => {
+            (view.kind, view.hops) = (PathKind::Relayed, Some(*hops));
+            (view.via, view.via_name) = (Some(*via), Some(name(*via)));
+        }
+        traversal::PathKind::None => {}
+    }
+    view
+}

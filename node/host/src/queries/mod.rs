@@ -1,0 +1,21 @@
+//! Information that is gathered from several nodes. Each module has both sides of one [query](crate::peers::query):
+//! the request to the other members, and this node's response.
+
+pub mod jobs;
+pub mod logs;
+pub mod migration;
+pub mod outages;
+pub mod replicas;
+pub mod zones;
+
+use crate::inbox::ActorHandle;
+use orbweave_net::Net;
+use orbweave_providers::NodeProviders;
+
+/// Queries the state of providers, for [`migration`] and [`outages`].
+#[derive(Clone)]
+pub struct ProviderQueries {
+    pub actor: ActorHandle,
+    pub net: Net,
+    pub providers: NodeProviders,
+}

@@ -1,0 +1,86 @@
+//! Reports failing providers: as events and log lines, as findings, and to other nodes.
+
+use super::ProviderQueries;
+use crate::peers::query;
+use futures::future::join_all;
+use orbweave_api::uses::OutageView;
+use orbweave_core::Node;
+use orbweave_ingress::frame;
+use orbweave_model::{NodeId, WorkloadName};
+use orbweave_net::Net;
+use std::collections::BTreeSet;
+use std::io;
+use std::time::{Duration, UNIX_EPOCH};
+use tokio::time::timeout;
+
+/// The longest response of one node, and the outages in it.
+pub const RESPONSE_BYTES_MAX: usize = 256 * 1024;
+const OUTAGES_MAX: usize = 64;
+const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
+/// Other nodes that one command queries.
+const NODES_MAX: usize = 32;
+
+/// The outages on this node, of one workload or of all.
+pub async fn own(handle: &ProviderQueries, workload: Option<&WorkloadName>) -> Vec<OutageView> {
+    let mut outages = handle.providers.outages();
+    outages.retain(|outage| workload.is_none_or(|name| name.as_str() == outage.workload));
+    if outages.is_empty() {
+        return Vec::new();
+    }
+    let node = handle.actor.ask(|node| node.name(node.id())).await.unwrap_or_default();
+    let view = |outage: orbweave_providers::Outage| {
+        Some(OutageView {
+            workload: outage.workload.parse().ok()?,
+            name: outage.name,
+            provider: outage.url,
+            node: node.clone(),
+            since_ms: u64::try_from(outage.since.duration_since(UNIX_EPOCH).ok()?.as_millis()).ok()?,
+            reason: outage.reason,
+        })
+    };
+    outages.into_iter().filter_map(view).take(OUTAGES_MAX).collect()
+}
+
+/// The outages on the other nodes of this zone. A released node reports none.
+pub async fn elsewhere(handle: &ProviderQueries, workload: Option<&WorkloadName>) -> Vec<OutageView> {
+    let name = workload.cloned();
+    let nodes = handle.actor.ask(move |node| users_of_providers(node, name)).await.unwrap_or_default();
+    let query = async |(node, name): (NodeId, String)| {
+        let response = timeout(QUERY_TIMEOUT, ask_outages(&handle.net, node, workload)).await;
+        // The text is printed on a terminal.
+        let plain = |text: String| text.replace(char::is_control, " ");
+        let view = |outage: OutageView| OutageView {
+            name: plain(outage.name),
+            provider: plain(outage.provider),
+            reason: plain(outage.reason),
+            node: name.clone(),
+            ..outage
+        };
+        response.into_iter().flatten().flatten().take(OUTAGES_MAX).map(view).collect::<Vec<_>>()
+    };
+    join_all(nodes.into_iter().map(query)).await.concat()
+}
+
+/// The other live nodes that run a workload with an external provider, with their names.
+fn users_of_providers(node: &Node, workload: Option<WorkloadName>) -> Vec<(NodeId, String)> {
+    let mut names = workload
+        .map_or_else(|| node.workloads().into_iter().map(|known| known.name).collect(), |name| vec![name]);
+    names.retain(|name| {
+        node.uses_of(name).is_some_and(|uses| {
+            uses.stores.values().any(|store| store.url.as_ref().is_some_and(|url| url.contains("://")))
+                || uses.containers.values().any(|container| container.s3.is_some())
+        })
+    });
+    let users: BTreeSet<_> = names.iter().flat_map(|name| node.writers(name).nodes).collect();
+    users.into_iter().filter(|(user, _)| *user != node.id() && node.counts(*user)).take(NODES_MAX).collect()
+}
+
+/// Queries a node for the failing providers of one workload, or of all.
+async fn ask_outages(
+    net: &Net,
+    node: NodeId,
+    workload: Option<&WorkloadName>,
+) -> io::Result<Vec<OutageView>> {
+    let mut recv = query::question(net, node, if workload.is_some() { 12 } else { 13 }, workload).await?;
+    frame::read_sole_head("a node's failing providers", &mut recv, RESPONSE_BYTES_MAX).await
+}

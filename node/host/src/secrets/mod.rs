@@ -1,0 +1,197 @@
+//! The secrets of the mesh on this node: [kept](keyring), [fetched and served](exchange) as
+//! [`orbweave_core::secrets`] decides.
+
+mod copies;
+mod exchange;
+mod keyring;
+
+pub use copies::{at_risk, copies, current_copies, last_copies};
+pub use exchange::serve;
+pub use keyring::Keyring;
+
+use crate::inbox::{ActorHandle, SubmitError};
+use futures::{StreamExt, stream};
+use keyring::{Value, Wanted};
+use orbweave_api::ApiError;
+use orbweave_api::secret::{SecretView, SetSecret};
+use orbweave_core::Node;
+use orbweave_core::secrets::{Secret, Stored};
+use orbweave_model::WorkloadName;
+use orbweave_model::uses::Uses;
+use orbweave_net::Net;
+use orbweave_state::record::{Record, RecordKind};
+use orbweave_trust::Strict;
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+/// Between two attempts to fetch a value, doubling.
+const RETRY: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(5));
+/// Between two looks at the records, however often routes change.
+const REVIEW_PAUSE: Duration = Duration::from_millis(50);
+/// A replica or a task waits so long for its secrets before it fails.
+const START_WAIT: Duration = Duration::from_secs(20);
+/// Values that are fetched at once.
+const FETCHES_MAX: usize = 8;
+
+/// The node's keyring, with the actor and the network that fill it.
+#[derive(Clone)]
+pub struct SecretsHandle {
+    pub actor: ActorHandle,
+    pub net: Net,
+    pub keyring: Keyring,
+}
+
+/// Keeps the keyring as the records want it, until the node stops.
+pub async fn watch(handle: SecretsHandle, route_changes: watch::Receiver<u64>) {
+    tokio::select! {
+        () = follow_records(&handle, route_changes) => {}
+        _ = copies::maintain(&handle) => {}
+    }
+}
+
+async fn follow_records(handle: &SecretsHandle, mut changes: watch::Receiver<u64>) {
+    let (mut fetching, mut task) = (BTreeMap::new(), JoinSet::new());
+    while review(handle).await.is_some() {
+        let missing = handle.keyring.missing();
+        // What has arrived is no reason to begin anew with the rest.
+        if missing.iter().any(|(name, hash)| fetching.get(name) != Some(hash)) {
+            task.shutdown().await;
+            task.spawn(fetch_missing(handle.clone()));
+        }
+        fetching = missing;
+        sleep(REVIEW_PAUSE).await;
+        tokio::select! {
+            _ = changes.changed() => {}
+            () = handle.actor.stopped() => return,
+        }
+    }
+}
+
+/// Tells the keyring what the records say now. None once the node stops.
+async fn review(handle: &SecretsHandle) -> Option<()> {
+    let _turn = handle.keyring.turn().await;
+    let wanted = |node: &Node| {
+        let wanted = |Stored { name, secret, signed, keep, revoked }| {
+            (name.to_owned(), Wanted { signed, hash: secret.hash, keep, is_withheld: revoked.is_some() })
+        };
+        node.secrets().stored().map(wanted).collect()
+    };
+    handle.keyring.follow(handle.actor.ask(wanted).await?).await;
+    Some(())
+}
+
+async fn fetch_missing(handle: SecretsHandle) {
+    for attempt in 0..u32::MAX {
+        let missing = handle.keyring.missing();
+        if missing.is_empty() {
+            return;
+        }
+        let fetch = |name| fetch(&handle, name, attempt, None);
+        stream::iter(missing.into_keys()).for_each_concurrent(FETCHES_MAX, fetch).await;
+        sleep(pause(attempt)).await;
+    }
+}
+
+async fn fetch(handle: &SecretsHandle, name: String, attempt: u32, job: Option<WorkloadName>) {
+    if let Some(value) = exchange::fetch(handle, name, attempt, job).await {
+        handle.keyring.add(value);
+        review(handle).await;
+    }
+}
+
+fn pause(attempt: u32) -> Duration {
+    (RETRY.0 * (1 << (attempt / 2).min(10))).min(RETRY.1)
+}
+
+/// Waits for the secrets that a replica reads. They stay for as long as what is returned, also once its workload is deleted.
+pub async fn for_replica(handle: &SecretsHandle, uses: &Uses) -> Result<impl Sized + use<>, String> {
+    for name in uses.secrets.keys() {
+        handle.keyring.wait_for(name, START_WAIT).await?;
+    }
+    Ok(uses.secret_names().map(|name| handle.keyring.pin(name)).collect::<Vec<_>>())
+}
+
+/// Fetches the secrets of a job. They stay in memory for as long as what is returned.
+pub async fn for_job(
+    handle: &SecretsHandle,
+    job: &WorkloadName,
+    uses: &Uses,
+) -> Result<impl Sized + use<>, String> {
+    let keyring = &handle.keyring;
+    let pins: Vec<_> = uses.secret_names().map(|name| keyring.pin(name)).collect();
+    for name in uses.secret_names() {
+        review(handle).await;
+        // A login may be a file of this node.
+        let is_required = uses.secrets.contains_key(name);
+        let fetching = async {
+            for attempt in (0..u32::MAX).take_while(|_| !keyring.is_current(name).unwrap_or(!is_required)) {
+                sleep(attempt.checked_sub(1).map_or(Duration::ZERO, pause)).await;
+                fetch(handle, name.clone(), attempt, Some(job.clone())).await;
+            }
+        };
+        if timeout(START_WAIT, fetching).await.is_err() && is_required {
+            keyring.wait_for(name, Duration::ZERO).await?;
+        }
+    }
+    Ok(pins)
+}
+
+/// Takes a value with its record. The value is on the disk before any node hears of it.
+pub async fn set(handle: &SecretsHandle, SetSecret { record, salted }: SetSecret) -> Result<(), ApiError> {
+    let opened =
+        Record::open(&record, handle.actor.mesh(), &Strict).map_err(|e| ApiError::refused(e.to_string()))?;
+    let secret = Secret::decode(opened.body()).ok().filter(|secret| secret.origin == handle.actor.id());
+    let version = secret.as_ref().map_or(0, |secret| secret.version);
+    let value = secret
+        .filter(|_| opened.id().kind == RecordKind::SECRET)
+        .and_then(|secret| {
+            Value::new(opened.id().key.clone(), opened.hlc().wall, secret.hash?, salted.into())
+        })
+        .ok_or_else(|| ApiError::refused("the record does not name this value and this node"))?;
+    let (keyring, name) = (&handle.keyring, value.name.clone());
+    let turn = keyring.turn().await;
+    let known = handle.actor.ask(move |node| node.secrets().get(&name)).await.flatten();
+    if known.is_some_and(|(known, _)| known.version >= version) {
+        return Err(ApiError::refused("the secret was changed meanwhile").fix("set it again"));
+    }
+    keyring
+        .save(&value)
+        .await
+        .map_err(|why| ApiError::unavailable(why.to_string()).fix("see `orbweave doctor`"))?;
+    let hash = value.hash;
+    keyring.add(value);
+    if let Err(error) = handle.actor.submit(record).await {
+        if matches!(error, SubmitError::Refused(_)) {
+            keyring.remove(hash).await;
+        }
+        return Err(error.into());
+    }
+    drop(turn);
+    review(handle).await;
+    Ok(())
+}
+
+/// All secrets, without their values.
+pub async fn list(handle: &SecretsHandle) -> Vec<SecretView> {
+    let keyring = handle.keyring.clone();
+    let list = move |node: &Node| {
+        let secrets = node.secrets();
+        let view = |name: &str| {
+            let (secret, changed) = secrets.get(name)?;
+            Some(SecretView {
+                name: name.to_owned(),
+                version: secret.version,
+                deleted: secret.hash.is_none(),
+                changed_ms: changed.0,
+                set_on: node.name(secret.origin),
+                here: keyring.is_current(name) == Some(true),
+                used_by: secrets.users(name).map(|(workload, _)| workload.clone()).collect(),
+            })
+        };
+        secrets.names().into_iter().filter_map(view).collect()
+    };
+    handle.actor.ask(list).await.unwrap_or_default()
+}

@@ -1,0 +1,214 @@
+//! The store on disk (redb): records by identity, and what the node must know of
+//! itself. A batch is one transaction, durable before it is reported.
+
+mod compaction;
+mod log;
+mod place;
+mod waiting;
+mod writer;
+
+pub use place::StoreFile;
+pub use writer::{Progress, Refusal, Writer};
+
+use crate::disk;
+use orbweave_core::io::Write;
+use orbweave_core::{Node, NodeConfig, Restored, STORE_ENTRIES, StartError};
+use orbweave_model::Now;
+use redb::{Builder, Database, ReadableDatabase, ReadableTable, StorageBackend, TableDefinition};
+use std::path::{Path, PathBuf};
+
+const RECORDS: TableDefinition<&[u8], &[u8]> = TableDefinition::new("records");
+const OWN: TableDefinition<&str, &[u8]> = TableDefinition::new("own");
+/// What the node keeps beside its records.
+const ENTRIES: TableDefinition<&[u8], &[u8]> = TableDefinition::new("entries");
+/// Releases that were taken in, against rollback.
+const RELEASES: TableDefinition<&[u8], &[u8]> = TableDefinition::new("releases");
+const OWN_KEY: &str = "node";
+/// What redb may keep in memory.
+const CACHE_BYTES: usize = 8 << 20;
+
+/// Why the store cannot be used. What was written before stays.
+#[derive(Debug, thiserror::Error)]
+pub enum StorageError {
+    /// The file cannot be opened as a store.
+    #[error("the store {} cannot be opened: {why}", path.display())]
+    Open {
+        /// The file.
+        path: PathBuf,
+        /// What the library says.
+        why: String,
+    },
+    /// It could not be read or written.
+    #[error("the store failed: {0}")]
+    Redb(Box<redb::Error>),
+}
+
+impl<E: Into<redb::Error>> From<E> for StorageError {
+    fn from(error: E) -> Self {
+        Self::Redb(Box::new(error.into()))
+    }
+}
+
+fn folder_of(path: &Path) -> &Path {
+    path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."))
+}
+
+fn is_logged(key: &[u8]) -> bool {
+    key.starts_with(STORE_ENTRIES.as_bytes())
+}
+
+fn builder() -> Builder {
+    let mut builder = Builder::new();
+    builder.set_cache_size(CACHE_BYTES);
+    builder
+}
+
+/// The open store.
+pub struct Storage {
+    database: Database,
+}
+
+impl Storage {
+    /// Opens or creates the store, repairs what a crash left, and reads everything.
+    pub fn open(path: &Path) -> Result<(Self, Restored), StorageError> {
+        Self::open_without_entries(path)?.0.read_all()
+    }
+
+    /// Like [`Storage::open`], but leaves out the entries, which hold the data of workloads and can be large.
+    #[doc(hidden)]
+    pub fn open_without_entries(path: &Path) -> Result<(Self, Restored), StorageError> {
+        let failed = |why: String| StorageError::Open { path: path.to_owned(), why };
+        disk::room_to_start(folder_of(path)).map_err(failed)?;
+        if !path.exists() {
+            Self::create(path).map_err(|e| failed(e.to_string()))?;
+        }
+        let storage = Self::with_tables(builder().open(path).map_err(|e| failed(e.to_string()))?)?;
+        let restored = storage.read_without_entries()?;
+        Ok((storage, restored))
+    }
+
+    /// Creates the node from the result of [`Storage::open_without_entries`], streaming the entries into it.
+    pub(crate) fn start_node(
+        &self,
+        config: NodeConfig,
+        restored: Restored,
+        now: Now,
+    ) -> Result<Result<Node, StartError>, StorageError> {
+        let snapshot = self.database.begin_read()?;
+        let mut failure = None;
+        let entries = log::entries(&snapshot)?.map_while(|entry| entry.map_err(|e| failure = Some(e)).ok());
+        let node = Node::with_entries(config, restored, &mut entries.map(|(_, value)| value), now);
+        failure.map_or(Ok(node), Err)
+    }
+
+    /// Makes an empty store beside its place and moves it there whole: a power cut
+    /// while it is made leaves none, not half of one.
+    fn create(path: &Path) -> Result<(), StorageError> {
+        let io = |e: std::io::Error| StorageError::from(redb::Error::Io(e));
+        let new = path.with_extension("new");
+        match std::fs::remove_file(&new) {
+            Err(e) if e.kind() != std::io::ErrorKind::NotFound => return Err(io(e)),
+            _ => {}
+        }
+        drop(Self::with_tables(builder().create(&new)?)?);
+        std::fs::rename(&new, path).map_err(io)?;
+        std::fs::File::open(folder_of(path)).and_then(|folder| folder.sync_all()).map_err(io)
+    }
+
+    /// The same on any backend: how tests cut the power.
+    pub fn open_on(backend: impl StorageBackend) -> Result<(Self, Restored), StorageError> {
+        Self::with_tables(builder().create_with_backend(backend)?)?.read_all()
+    }
+
+    fn with_tables(database: Database) -> Result<Self, StorageError> {
+        let create = database.begin_write()?;
+        {
+            create.open_table(RECORDS)?;
+            create.open_table(OWN)?;
+            create.open_table(RELEASES)?;
+            create.open_table(ENTRIES)?;
+            create.open_table(log::LOG)?;
+        }
+        create.commit()?;
+        Ok(Self { database })
+    }
+
+    fn read_without_entries(&self) -> Result<Restored, StorageError> {
+        let read = self.database.begin_read()?;
+        let mut restored = Restored::default();
+        for entry in read.open_table(RECORDS)?.iter()? {
+            restored.records.push(entry?.1.value().to_vec());
+        }
+        for entry in read.open_table(RELEASES)?.iter()? {
+            restored.releases.push(entry?.1.value().to_vec());
+        }
+        restored.own = read.open_table(OWN)?.get(OWN_KEY)?.map(|value| value.value().to_vec());
+        Ok(restored)
+    }
+
+    fn read_all(self) -> Result<(Self, Restored), StorageError> {
+        let mut restored = self.read_without_entries()?;
+        for entry in log::entries(&self.database.begin_read()?)? {
+            restored.entries.push(entry?.1);
+        }
+        Ok((self, restored))
+    }
+
+    /// Compacts without a second file. Writes wait meanwhile.
+    fn compact_in_place(&mut self) -> Result<(), StorageError> {
+        let transaction = self.database.begin_write()?;
+        log::fold(&transaction, transaction.open_table(log::LOG)?, Vec::new())?;
+        transaction.commit()?;
+        self.database.compact()?;
+        Ok(())
+    }
+
+    /// Makes all these writes durable, together or not at all.
+    pub fn commit<'a>(&self, writes: impl IntoIterator<Item = &'a Write>) -> Result<(), StorageError> {
+        let transaction = self.database.begin_write()?;
+        // Only these: the first release knows neither them nor the log, and reads all others.
+        let (mut logged, mut others) = (Vec::new(), Vec::new());
+        for write in writes {
+            match write {
+                Write::PutEntry { key, value } if is_logged(key) => logged.push((&key[..], Some(&value[..]))),
+                Write::DropEntry { key } if is_logged(key) => logged.push((&key[..], None)),
+                _ => others.push(write),
+            }
+        }
+        // Most transactions of a busy store need only the log, and opening a table has a cost.
+        if !others.is_empty() {
+            let mut records = transaction.open_table(RECORDS)?;
+            let mut own = transaction.open_table(OWN)?;
+            let mut releases = transaction.open_table(RELEASES)?;
+            let mut entries = transaction.open_table(ENTRIES)?;
+            for write in others {
+                match write {
+                    Write::PutRecord { key, value } => {
+                        records.insert(key.as_slice(), value.as_slice())?;
+                    }
+                    Write::DropRecord { key } => {
+                        records.remove(key.as_slice())?;
+                    }
+                    Write::PutSelf { value } => {
+                        own.insert(OWN_KEY, value.as_slice())?;
+                    }
+                    Write::PutRelease { key, value } => {
+                        releases.insert(key.as_slice(), value.as_slice())?;
+                    }
+                    Write::PutEntry { key, value } => {
+                        entries.insert(key.as_slice(), value.as_slice())?;
+                    }
+                    Write::DropEntry { key } => {
+                        entries.remove(key.as_slice())?;
+                    }
+                }
+            }
+        }
+        log::append(&transaction, logged)?;
+        transaction.commit()?;
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests;
