@@ -47,7 +47,7 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
     ),
     ("orbweave-ingress", &["orbweave-model", "orbweave-scheduler", "orbweave-net", "orbweave-wasm"]),
     (
-        "orbweave-store",
+        "orbweave-data",
         &[
             "orbweave-model",
             "orbweave-core",
@@ -57,9 +57,23 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
             "orbweave-ingress",
         ],
     ),
+    ("orbweave-dir", &["orbweave-failure", "orbweave-model", "orbweave-trust", "orbweave-input"]),
+    (
+        "orbweave-api",
+        &[
+            "orbweave-failure",
+            "orbweave-model",
+            "orbweave-scheduler",
+            "orbweave-core",
+            "orbweave-input",
+            "orbweave-ingress",
+            "orbweave-dir",
+        ],
+    ),
     (
         "orbweave-host",
         &[
+            "orbweave-failure",
             "orbweave-model",
             "orbweave-trust",
             "orbweave-state",
@@ -71,12 +85,16 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
             "orbweave-providers",
             "orbweave-input",
             "orbweave-ingress",
-            "orbweave-store",
+            "orbweave-data",
+            "orbweave-dir",
+            "orbweave-api",
         ],
     ),
     (
         "orbweave-demo",
         &[
+            "orbweave-dir",
+            "orbweave-api",
             "orbweave-model",
             "orbweave-trust",
             "orbweave-contact",
@@ -90,6 +108,8 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
     (
         "orbweave-cli",
         &[
+            "orbweave-dir",
+            "orbweave-api",
             "orbweave-failure",
             "orbweave-demo",
             "orbweave-model",
@@ -102,7 +122,7 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
             "orbweave-wasm",
             "orbweave-input",
             "orbweave-ingress",
-            "orbweave-store",
+            "orbweave-data",
             "orbweave-host",
         ],
     ),

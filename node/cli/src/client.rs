@@ -6,9 +6,9 @@ pub(crate) mod nodes;
 pub(crate) mod workloads;
 
 use bytes::Bytes;
+use orbweave_api::types::BlobResponse;
+use orbweave_api::{Client, ClientError};
 use orbweave_failure::Failure;
-use orbweave_host::api::types::BlobResponse;
-use orbweave_host::api::{Client, ClientError};
 use orbweave_model::Hash;
 
 pub async fn hand_in(client: &Client, bytes: Bytes) -> Result<Hash, Failure> {

@@ -2,8 +2,8 @@
 
 use crate::args::SignArgs;
 use crate::{interfaces, output};
+use orbweave_dir::{KeyFile, StateDir, read_key_file};
 use orbweave_failure::Failure;
-use orbweave_host::state_dir::{KeyFile, StateDir, read_key_file};
 use orbweave_input::component::Component;
 use orbweave_input::manifest::FileSource;
 use orbweave_model::{Hash, MeshId, Wall, limit};

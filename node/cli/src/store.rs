@@ -6,9 +6,9 @@ pub(crate) mod recover;
 pub(crate) mod voters;
 
 use crate::args::store::StoreCommand;
+use orbweave_api::Client;
+use orbweave_dir::StateDir;
 use orbweave_failure::Failure;
-use orbweave_host::api::Client;
-use orbweave_host::state_dir::StateDir;
 
 pub(crate) async fn run(client: &Client, dir: &StateDir, command: StoreCommand) -> Result<(), Failure> {
     match command {

@@ -1,7 +1,7 @@
 //! Why the demo could not be played, or did not go as it must.
 
-use orbweave_host::api::ClientError;
-use orbweave_host::state_dir::StateDirError;
+use orbweave_api::ClientError;
+use orbweave_dir::StateDirError;
 use std::io;
 use std::path::PathBuf;
 use std::time::Duration;

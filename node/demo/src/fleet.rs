@@ -3,9 +3,9 @@
 
 use super::error::DemoError;
 use super::show::Show;
-use orbweave_host::api::Client;
-use orbweave_host::api::types::{Status, TicketRequest, TicketResponse};
-use orbweave_host::state_dir::StateDir;
+use orbweave_api::Client;
+use orbweave_api::types::{Status, TicketRequest, TicketResponse};
+use orbweave_dir::StateDir;
 use orbweave_model::NodeId;
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs::File;

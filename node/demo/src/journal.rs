@@ -1,8 +1,8 @@
 //! The events of all nodes, as they arrive over each node's own admin API.
 
 use super::show::Show;
-use orbweave_host::api::client::{Client, Item};
-use orbweave_host::api::event::{Event, EventKind};
+use orbweave_api::client::{Client, Item};
+use orbweave_api::event::{Event, EventKind};
 use orbweave_model::NodeId;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

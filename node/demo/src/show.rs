@@ -2,7 +2,7 @@
 //! start, above a progress bar where there is a terminal.
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
-use orbweave_host::api::event::{Event, EventKind};
+use orbweave_api::event::{Event, EventKind};
 use orbweave_model::NodeId;
 use std::collections::BTreeMap;
 use std::io::IsTerminal;

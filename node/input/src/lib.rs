@@ -1,6 +1,6 @@
 //! What people hand to a mesh, read and checked before anything is signed or sent: [`manifest`]s, and
 //! the [`component`]s that they name, from files and registries. What is wrong with it is a
-//! [`Failure`] that says what to do, in the [`words`] in which all of the program speaks.
+//! [`Failure`](orbweave_failure::Failure) that says what to do, in the [`words`] in which all of the program speaks.
 
 #[doc(hidden)]
 pub mod address;
@@ -14,4 +14,3 @@ mod nearest;
 pub mod words;
 
 pub use nearest::nearest;
-pub use orbweave_failure::Failure;

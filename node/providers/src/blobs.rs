@@ -12,7 +12,7 @@ use crate::tls::Tls;
 use folder::{Folder, Location};
 use orbweave_model::uses::{ContainerUse, SHARED_STORE};
 use orbweave_wasm::Container;
-pub use parts::Parts;
+pub use parts::PartSplitter;
 pub(crate) use s3::Bucket;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

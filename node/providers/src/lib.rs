@@ -38,7 +38,7 @@ mod swap;
 mod tls;
 mod trial;
 
-pub use blobs::Parts;
+pub use blobs::PartSplitter as Parts;
 pub use connect::{Connect, SystemConnector};
 pub use grant::{NodeProviders, Options};
 #[doc(hidden)]

@@ -3,9 +3,9 @@
 use crate::args::{TicketCommand, TicketCreateArgs};
 use crate::inspect::paths;
 use crate::output::{self, Format, printable};
+use orbweave_api::Client;
+use orbweave_api::types::{TicketRequest, TicketResponse};
 use orbweave_failure::Failure;
-use orbweave_host::api::Client;
-use orbweave_host::api::types::{TicketRequest, TicketResponse};
 use orbweave_input::address::is_private;
 use orbweave_trust::Ticket;
 

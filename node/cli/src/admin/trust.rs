@@ -7,10 +7,10 @@ pub use revoke::revoke;
 
 use crate::args::GrantArgs;
 use crate::{output, signing};
+use orbweave_api::Client;
+use orbweave_api::types::Status;
+use orbweave_dir::{StateDir, read_key_file};
 use orbweave_failure::Failure;
-use orbweave_host::api::Client;
-use orbweave_host::api::types::Status;
-use orbweave_host::state_dir::{StateDir, read_key_file};
 use orbweave_model::{Hash, Hlc, Wall};
 use orbweave_state::record::{Record, RecordKind};
 use orbweave_trust::{SecretKey, TrustStatement};

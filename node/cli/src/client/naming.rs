@@ -2,11 +2,11 @@
 
 use super::workloads::spec_of;
 use crate::args::parse::list_of;
+use orbweave_api::Client;
+use orbweave_api::job::JobView;
+use orbweave_api::types::{Describe, NodeView, WorkloadView};
 use orbweave_core::workload::WorkloadSpec;
 use orbweave_failure::Failure;
-use orbweave_host::api::Client;
-use orbweave_host::api::job::JobView;
-use orbweave_host::api::types::{Describe, NodeView, WorkloadView};
 use orbweave_input::nearest;
 use orbweave_model::WorkloadName;
 use std::collections::BTreeSet;

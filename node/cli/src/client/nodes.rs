@@ -2,9 +2,9 @@
 
 use super::naming::{no_node, one_of};
 use super::optional;
+use orbweave_api::Client;
+use orbweave_api::types::{NodeView, ZoneView};
 use orbweave_failure::Failure;
-use orbweave_host::api::Client;
-use orbweave_host::api::types::{NodeView, ZoneView};
 use std::time::Duration;
 
 /// A node that is no gateway gets the other zones from a gateway's cache, which is refreshed within this time.

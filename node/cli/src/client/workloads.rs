@@ -3,10 +3,10 @@
 use crate::output;
 use bytes::Bytes;
 use http::StatusCode;
+use orbweave_api::types::Describe;
+use orbweave_api::{ApiError, Client, ClientError};
 use orbweave_core::workload::{Rollout, WorkloadOptions, WorkloadSpec};
 use orbweave_failure::Failure;
-use orbweave_host::api::types::Describe;
-use orbweave_host::api::{ApiError, Client, ClientError};
 use orbweave_model::{Hlc, MeshId, Wall, WorkloadName, limit};
 use orbweave_state::record::{Record, RecordKind};
 use orbweave_trust::SecretKey;

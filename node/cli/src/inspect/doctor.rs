@@ -6,11 +6,11 @@ use crate::node::up;
 use crate::output::{self, Format, Paint, fails, hints, paint, printable};
 use clap::Parser;
 use http::StatusCode;
+use orbweave_api::finding::{Finding, Level};
+use orbweave_api::{Client, ClientError};
+use orbweave_dir::StateDir;
 use orbweave_failure::Failure;
-use orbweave_host::api::finding::{Finding, Level};
-use orbweave_host::api::{Client, ClientError};
 use orbweave_host::doctor::{files, sorted};
-use orbweave_host::state_dir::StateDir;
 use orbweave_model::Wall;
 
 /// Prints all findings, the worst first. The exit code is 1 if something is wrong.

@@ -8,11 +8,11 @@ use crate::output::{self, Format, Paint, cell, hints, named, phase_paint, printa
 use crate::store::listing::{self, belongs_to};
 use crate::workload::rollout::what_runs_instead;
 use comfy_table::Cell;
+use orbweave_api::backend::StopReasons;
+use orbweave_api::types::{InstanceView, NodeState, NodeView, RouteView, Service, WorkloadView};
+use orbweave_api::voters::GroupView;
+use orbweave_api::{Client, ClientError};
 use orbweave_failure::Failure;
-use orbweave_host::api::backend::StopReasons;
-use orbweave_host::api::types::{InstanceView, NodeState, NodeView, RouteView, Service, WorkloadView};
-use orbweave_host::api::voters::GroupView;
-use orbweave_host::api::{Client, ClientError};
 use orbweave_input::manifest::quantity::Cpu;
 use orbweave_model::WorkloadName;
 use orbweave_model::uses::SharedName;

@@ -3,9 +3,9 @@
 use crate::args::ListArgs;
 use crate::output::{self, Format, Paint, cell, table};
 use comfy_table::Cell;
+use orbweave_api::Client;
+use orbweave_api::message::{QueueView, WayView};
 use orbweave_failure::Failure;
-use orbweave_host::api::Client;
-use orbweave_host::api::message::{QueueView, WayView};
 
 /// The messages that wait, a line for each workload that gets them.
 pub async fn run(client: &Client, args: ListArgs) -> Result<(), Failure> {
@@ -50,7 +50,7 @@ fn row(queue: &QueueView) -> Vec<Cell> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use orbweave_host::api::types::NodeRef;
+    use orbweave_api::types::NodeRef;
     use orbweave_model::NodeId;
 
     #[test]

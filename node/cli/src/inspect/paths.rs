@@ -2,10 +2,10 @@
 
 use crate::output::{self, Paint, printable};
 use http::StatusCode;
+use orbweave_api::paths::{PathKind, PathView, Paths};
+use orbweave_api::types::NodeView;
+use orbweave_api::{Client, ClientError};
 use orbweave_failure::Failure;
-use orbweave_host::api::paths::{PathKind, PathView, Paths};
-use orbweave_host::api::types::NodeView;
-use orbweave_host::api::{Client, ClientError};
 use serde::Serialize;
 use std::fmt::Write;
 

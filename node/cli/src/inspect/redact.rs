@@ -1,8 +1,8 @@
 //! Takes secrets out of texts that somebody else will read.
 
-use orbweave_host::api::Client;
-use orbweave_host::api::types::{Describe, WorkloadView};
-use orbweave_host::state_dir::{KeyFile, StateDir};
+use orbweave_api::Client;
+use orbweave_api::types::{Describe, WorkloadView};
+use orbweave_dir::{KeyFile, StateDir};
 
 /// Stands where a secret stood.
 const HIDDEN: &str = "[hidden]";

@@ -5,9 +5,9 @@ use super::doctor;
 use super::redact::Secrets;
 use crate::args::SupportBundleArgs;
 use crate::output;
+use orbweave_api::Client;
+use orbweave_dir::StateDir;
 use orbweave_failure::Failure;
-use orbweave_host::api::Client;
-use orbweave_host::state_dir::StateDir;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -179,7 +179,7 @@ fn size_of(folder: &Path) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use orbweave_host::state_dir::KeyFile;
+    use orbweave_dir::KeyFile;
 
     #[tokio::test]
     async fn of_a_node_that_is_down_its_files_are_told_and_none_of_its_secrets() {

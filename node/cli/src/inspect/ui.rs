@@ -2,8 +2,8 @@
 
 use crate::args::UiArgs;
 use crate::output::{Format, say, say_json};
+use orbweave_api::Client;
 use orbweave_failure::Failure;
-use orbweave_host::api::Client;
 use orbweave_host::api::dashboard::{DashboardRequest, DashboardResponse};
 use orbweave_input::browser::open_on_desktop;
 use serde::Serialize;

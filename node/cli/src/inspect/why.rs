@@ -4,9 +4,9 @@ use crate::args::WhyArgs;
 use crate::client::naming::{no_workload, workload};
 use crate::logs::follow::{Names, event_line, names, troubles};
 use crate::output::{self, Format, Paint, cell, named, table};
+use orbweave_api::Client;
+use orbweave_api::types::{InstanceView, NodeRef, Phase, PlaceView, Why};
 use orbweave_failure::Failure;
-use orbweave_host::api::Client;
-use orbweave_host::api::types::{InstanceView, NodeRef, Phase, PlaceView, Why};
 
 /// Asks about the slot, or about the first one that does not run.
 pub async fn run(client: &Client, args: WhyArgs) -> Result<(), Failure> {

@@ -3,9 +3,9 @@
 use crate::args::ListArgs;
 use crate::output::{self, Format, cell, table, zone_paint};
 use comfy_table::Cell;
+use orbweave_api::Client;
+use orbweave_api::types::ZoneView;
 use orbweave_failure::Failure;
-use orbweave_host::api::Client;
-use orbweave_host::api::types::ZoneView;
 
 /// The zones, the own one first.
 pub async fn run(client: &Client, args: ListArgs) -> Result<(), Failure> {
@@ -38,7 +38,7 @@ fn row(zone: &ZoneView) -> Vec<Cell> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use orbweave_host::api::types::{NodeRef, ZoneState};
+    use orbweave_api::types::{NodeRef, ZoneState};
     use orbweave_model::NodeId;
 
     fn zone(name: &str, state: ZoneState, leaders: &[&str]) -> ZoneView {

@@ -2,10 +2,10 @@
 
 use crate::client::hand_in;
 use crate::output;
+use orbweave_api::Client;
 use orbweave_core::job::pack::Inputs;
 use orbweave_core::job::ticket::{LOT_MAX, LOTS_MAX, Pack};
 use orbweave_failure::Failure;
-use orbweave_host::api::Client;
 use orbweave_input::manifest::{self, ManifestError};
 use orbweave_model::limit;
 use std::fs;

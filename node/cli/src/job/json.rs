@@ -3,11 +3,11 @@
 use super::task_output::{lots_of, read_lot};
 use crate::output;
 use data_encoding::BASE64;
+use orbweave_api::Client;
+use orbweave_api::job::{JobView, LotView};
 use orbweave_core::job::pack::TaskOutput;
 use orbweave_core::job::pack::pieces::{Part, Stream};
 use orbweave_failure::Failure;
-use orbweave_host::api::Client;
-use orbweave_host::api::job::{JobView, LotView};
 use serde::Serialize;
 
 /// Of a longer output only the length is told: `job logs --task N` prints it.

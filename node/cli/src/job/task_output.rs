@@ -1,11 +1,11 @@
 //! What the tasks of a job wrote, printed as it comes: no more than a piece of it is in memory.
 
 use crate::output;
+use orbweave_api::Client;
+use orbweave_api::job::{JobView, LotView, ReceiptView};
 use orbweave_core::job::pack::TaskOutput;
 use orbweave_core::job::pack::pieces::{Part, Reader, Stream};
 use orbweave_failure::Failure;
-use orbweave_host::api::Client;
-use orbweave_host::api::job::{JobView, LotView, ReceiptView};
 use orbweave_model::Hash;
 use std::io::Write;
 

@@ -2,7 +2,7 @@
 
 use crate::args::{EventsArgs, GuestStream, LogsArgs};
 use crate::output::named;
-use orbweave_host::api::types::{Describe, InstanceView, Phase};
+use orbweave_api::types::{Describe, InstanceView, Phase};
 use orbweave_model::WorkloadName;
 use std::collections::BTreeSet;
 

@@ -1,7 +1,7 @@
 //! Lines of guests put together again: a long one comes in pieces, between those of others.
 
-use orbweave_host::api::log::LogEntry;
-use orbweave_host::api::types::{LogLine, LogStream};
+use orbweave_api::log::LogEntry;
+use orbweave_api::types::{LogLine, LogStream};
 use orbweave_model::{InstanceId, NodeId};
 use std::collections::BTreeMap;
 

@@ -6,8 +6,8 @@
 use super::up::{put_in_order, told, warn_of_files};
 use crate::args::{NodeArgs, NodeFlags, UpArgs};
 use crate::output;
+use orbweave_api::types::Status;
 use orbweave_failure::Failure;
-use orbweave_host::api::types::Status;
 use orbweave_host::state_dir::{StateDir, io_error, last_words, membership};
 use std::fs::{File, OpenOptions};
 use std::io::{Read, Seek, SeekFrom, Write};

@@ -2,9 +2,9 @@
 
 use crate::args::InitArgs;
 use crate::output::{self, Format, hints};
+use orbweave_dir::{KeyFile, StateDir, random_bytes};
 use orbweave_failure::Failure;
 use orbweave_host::state_dir::membership::node_name;
-use orbweave_host::state_dir::{KeyFile, StateDir, random_bytes};
 use orbweave_model::{MeshId, NodeId, Wall, WorkloadName};
 use orbweave_trust::{Authority, Certificate, Genesis, Grant, Roles, SecretKey, Strict};
 use serde::Serialize;

@@ -1,7 +1,7 @@
 //! `join --new-key`: the node becomes another one. What made it the former one is moved into a
 //! folder of its own, and nothing is deleted.
 
-use orbweave_host::state_dir::{KeyFile, StateDir, StateDirError, io_error};
+use orbweave_dir::{KeyFile, StateDir, StateDirError, io_error};
 use std::fs;
 use std::path::PathBuf;
 

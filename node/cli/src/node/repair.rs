@@ -3,10 +3,10 @@
 
 use crate::output;
 use orbweave_core::StartError;
+use orbweave_dir::{StateDir, io_error};
 use orbweave_failure::Failure;
 use orbweave_host::doctor::files::FRESH_STORE;
 use orbweave_host::driver::{DriverError, StorageError};
-use orbweave_host::state_dir::{StateDir, io_error};
 use orbweave_net::NetError;
 use orbweave_trust::CertificateError;
 use redb::{Database, DatabaseError};

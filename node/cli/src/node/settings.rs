@@ -7,9 +7,9 @@ use crate::args::{
     CompileMemory, CompileTime, Delay, FolderArg, Forget, ForgetFlag, InterfaceArg, NodeArgs, NodeFlags,
     PeerArg, RelayLimit, ZoneArg,
 };
+use orbweave_dir::StateDir;
 use orbweave_failure::Failure;
 use orbweave_host::driver::CompileOptions;
-use orbweave_host::state_dir::StateDir;
 use orbweave_ingress::proxies::IpRange;
 use orbweave_input::address::Advertised;
 use orbweave_input::manifest::quantity::{Cpu, Memory, Power};

@@ -3,10 +3,10 @@
 use crate::args::store::ListArgs;
 use crate::output::{self, Format, Paint, cell, hints, printable, table};
 use comfy_table::Cell;
+use orbweave_api::finding::Finding;
+use orbweave_api::voters::{GroupKind, GroupView, Health, UsageView, VoterState, VoterView};
+use orbweave_api::{Client, ClientError};
 use orbweave_failure::Failure;
-use orbweave_host::api::finding::Finding;
-use orbweave_host::api::voters::{GroupKind, GroupView, Health, UsageView, VoterState, VoterView};
-use orbweave_host::api::{Client, ClientError};
 use orbweave_host::doctor::stores;
 use orbweave_model::WorkloadName;
 

@@ -5,9 +5,9 @@ use crate::client::naming::no_workload;
 use crate::client::workloads::describe_everywhere;
 use crate::output::{self, Format, printable};
 use http::StatusCode;
+use orbweave_api::types::{CallRequest, CallResponse};
+use orbweave_api::{ApiError, Client, ClientError};
 use orbweave_failure::Failure;
-use orbweave_host::api::types::{CallRequest, CallResponse};
-use orbweave_host::api::{ApiError, Client, ClientError};
 use orbweave_model::WorkloadName;
 
 /// Calls, and prints the result in WAVE.

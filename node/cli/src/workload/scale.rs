@@ -7,11 +7,11 @@ use crate::client::naming::wanted;
 use crate::client::workloads::{describe, submit};
 use crate::output::{self, Format};
 use crate::signing;
+use orbweave_api::Client;
+use orbweave_api::types::Status;
 use orbweave_core::workload::WorkloadSpec;
+use orbweave_dir::StateDir;
 use orbweave_failure::Failure;
-use orbweave_host::api::Client;
-use orbweave_host::api::types::Status;
-use orbweave_host::state_dir::StateDir;
 use orbweave_model::WorkloadName;
 use serde::Serialize;
 

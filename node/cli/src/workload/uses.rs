@@ -1,8 +1,8 @@
 //! What a workload may use of the world outside the mesh, in words.
 
 use super::changes::Change;
+use orbweave_api::uses::{ContainerView, StoreView, UsesView};
 use orbweave_core::workload::WorkloadOptions;
-use orbweave_host::api::uses::{ContainerView, StoreView, UsesView};
 use orbweave_input::manifest::quantity::Memory;
 use orbweave_input::words;
 use orbweave_model::uses::{ContainerUse, Destination, MESH, StoreUse, Uses};

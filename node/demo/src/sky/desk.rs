@@ -2,9 +2,9 @@
 
 use super::board::Board;
 use super::tally::{Alert, Way};
-use orbweave_host::api::Client;
-use orbweave_host::api::client::Item;
-use orbweave_host::api::types::LogLine;
+use orbweave_api::Client;
+use orbweave_api::client::Item;
+use orbweave_api::types::LogLine;
 use orbweave_model::Wall;
 use std::sync::Arc;
 use std::time::Duration;

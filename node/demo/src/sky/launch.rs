@@ -7,7 +7,7 @@ use super::files;
 use crate::error::DemoError;
 use crate::fleet::{Fleet, POLL_PAUSE};
 use crate::show::Show;
-use orbweave_host::api::types::{InstanceView, NodeView, Phase};
+use orbweave_api::types::{InstanceView, NodeView, Phase};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;

@@ -11,9 +11,9 @@ use axum::{Json, Router};
 use bytes::Bytes;
 use http::StatusCode;
 use http::header::{CONTENT_ENCODING, CONTENT_TYPE};
+use orbweave_api::{ApiError, Client, ClientError};
 use orbweave_host::api::dashboard::asset;
 use orbweave_host::api::page::PageServer;
-use orbweave_host::api::{ApiError, Client, ClientError};
 use orbweave_model::Wall;
 use serde_json::Value;
 use std::io;
@@ -98,7 +98,7 @@ async fn pass_on(State(told): State<Told>, request: Request) -> Result<Response,
 }
 
 fn futures_of(
-    pieces: orbweave_host::api::client::Pieces,
+    pieces: orbweave_api::client::Pieces,
 ) -> impl futures::Stream<Item = Result<Bytes, ClientError>> {
     futures::stream::try_unfold(pieces, async |mut pieces| {
         Ok(pieces.next().await?.map(|piece| (piece, pieces)))

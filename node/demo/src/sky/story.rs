@@ -10,7 +10,7 @@ use crate::attack;
 use crate::error::DemoError;
 use crate::fleet::Fleet;
 use crate::show::Show;
-use orbweave_host::api::types::InstanceView;
+use orbweave_api::types::InstanceView;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;

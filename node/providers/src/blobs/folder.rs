@@ -3,7 +3,7 @@
 mod root;
 
 use super::file_name::{name_of, path_of};
-use super::parts::Parts;
+use super::parts::PartSplitter;
 use crate::limit;
 use bytes::Bytes;
 use futures::{FutureExt, StreamExt, TryFutureExt, TryStreamExt, stream};
@@ -66,7 +66,7 @@ impl Location {
     async fn write(self: Arc<Self>, name: String, chunks: Chunks) -> Result<(), String> {
         let path = path_of(&name)?;
         let mut upload = self.with_root(Upload::begin).await?;
-        let mut parts = Parts::new(chunks, limit::FILE_CHUNK_BYTES);
+        let mut parts = PartSplitter::new(chunks, limit::FILE_CHUNK_BYTES);
         loop {
             let part = parts.next().await?;
             let is_last = part.len() < limit::FILE_CHUNK_BYTES;

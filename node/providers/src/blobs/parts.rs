@@ -5,13 +5,13 @@ use futures::StreamExt;
 use orbweave_wasm::Chunks;
 
 /// The bytes of an object in parts of one length.
-pub struct Parts {
+pub struct PartSplitter {
     chunks: Chunks,
     part_bytes: usize,
     rest: Bytes,
 }
 
-impl Parts {
+impl PartSplitter {
     /// From chunks of any length.
     pub fn new(chunks: Chunks, part_bytes: usize) -> Self {
         Self { chunks, part_bytes, rest: Bytes::new() }

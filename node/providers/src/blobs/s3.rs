@@ -4,7 +4,7 @@ mod credentials;
 mod list;
 mod transport;
 
-use super::parts::Parts;
+use super::parts::PartSplitter;
 use crate::connect::Exit;
 use crate::health::{Access, Health};
 use crate::http::Client;
@@ -183,7 +183,7 @@ impl Bucket {
         let Shared { store, exit, parts, .. } = &*self.0;
         let room = exit.share.part().await.zip(Arc::clone(parts).acquire_owned().await.ok());
         let _room: (OwnedSemaphorePermit, OwnedSemaphorePermit) = room.ok_or("the node is stopping")?;
-        let mut parts = Parts::new(chunks, limit::PART_BYTES);
+        let mut parts = PartSplitter::new(chunks, limit::PART_BYTES);
         let mut part = parts.next().await?;
         if part.len() < limit::PART_BYTES {
             return self.written(store.put(&key, part.into()).await).await.map(drop);

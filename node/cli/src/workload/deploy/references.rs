@@ -4,8 +4,8 @@
 use super::Prepared;
 use crate::client::naming;
 use crate::output;
+use orbweave_api::Client;
 use orbweave_core::workload::WorkloadSpec;
-use orbweave_host::api::Client;
 use orbweave_model::WorkloadName;
 use orbweave_scheduler::policy::Target;
 use std::collections::BTreeSet;

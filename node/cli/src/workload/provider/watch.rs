@@ -2,9 +2,9 @@
 
 use crate::output;
 use indicatif::ProgressFinish;
+use orbweave_api::Client;
+use orbweave_api::uses::{MigrationState as State, MigrationView};
 use orbweave_failure::Failure;
-use orbweave_host::api::Client;
-use orbweave_host::api::uses::{MigrationState as State, MigrationView};
 use orbweave_input::words;
 use orbweave_model::WorkloadName;
 use std::time::{Duration, Instant};
