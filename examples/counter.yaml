@@ -1,6 +1,6 @@
 # yaml-language-server: $schema=../docs/schema/service.v1alpha1.json
 # Counts requests: curl -H 'Host: counter.mesh' localhost:8080
-# It runs on one node at a time, and its count outlives that one: `orbweave voters counter`.
+# It runs on one node at a time, and the count survives the loss of that node: `orbweave voters counter`.
 apiVersion: orbweave.dev/v1alpha1
 kind: Service
 metadata:

@@ -1,5 +1,5 @@
 # yaml-language-server: $schema=../docs/schema/service.v1alpha1.json
-# Fetches what its path names, from this host alone:
+# Fetches the URL given in the request path. Only the host listed below is allowed:
 # curl -H 'Host: fetch.mesh' localhost:8080/https://example.com/
 apiVersion: orbweave.dev/v1alpha1
 kind: Service

@@ -1,5 +1,5 @@
 # yaml-language-server: $schema=../docs/schema/service.v1alpha1.json
-# An interface of its own, no HTTP: orbweave call greeter greet '"Ada"'
+# Exports a custom interface instead of HTTP: orbweave call greeter greet '"Ada"'
 apiVersion: orbweave.dev/v1alpha1
 kind: Service
 metadata:

@@ -1,5 +1,5 @@
 # yaml-language-server: $schema=../docs/schema/application.v1alpha1.json
-# One publishes, the other one gets it, wherever both run:
+# One component publishes messages and the other receives them, on any nodes:
 # curl -H 'Host: orders.mesh' -d 'two coffees' localhost:8080/orders.new
 # orbweave logs orders-kitchen
 apiVersion: orbweave.dev/v1alpha1

@@ -1,6 +1,6 @@
 # yaml-language-server: $schema=../docs/schema/service.v1alpha1.json
 # Counts requests in a store that its replicas share: curl -H 'Host: visits.mesh' localhost:8080
-# Nodes of the mesh keep it. `default: memory` is of each node, and lost with it.
+# The store is replicated on the mesh's nodes. With `default: memory`, it is local to a node and lost with it.
 apiVersion: orbweave.dev/v1alpha1
 kind: Service
 metadata:

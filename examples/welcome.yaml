@@ -1,5 +1,5 @@
 # yaml-language-server: $schema=../docs/schema/application.v1alpha1.json
-# Two components as one: curl -H 'Host: welcome.mesh' http://127.0.0.1:8080/Ada
+# An application of two linked components: curl -H 'Host: welcome.mesh' http://127.0.0.1:8080/Ada
 apiVersion: orbweave.dev/v1alpha1
 kind: Application
 metadata:

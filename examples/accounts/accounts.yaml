@@ -1,5 +1,5 @@
 # yaml-language-server: $schema=../../docs/schema/service.v1alpha1.json
-# Accounts that outlive any one zone: `examples/accounts/run` shows it. On a mesh of your own:
+# Accounts that survive the loss of any one zone, as `examples/accounts/run` demonstrates. On your own mesh:
 # curl -X PUT -H 'Host: accounts.mesh' 'localhost:8080/accounts/ada?balance=100'
 # curl -X PUT -H 'Host: accounts.mesh' 'localhost:8080/transfers/rent-may?from=ada&to=bob&amount=5'
 apiVersion: orbweave.dev/v1alpha1

@@ -1,4 +1,4 @@
-// An image store: a page with all pictures, each picture at its own address, in a container that all replicas share.
+// An image store: a gallery page and one URL per image, backed by a container that all replicas share.
 import { readForm } from './form.js';
 import { page } from './page.js';
 import * as store from './store.js';
@@ -6,12 +6,12 @@ import * as store from './store.js';
 const BASE = '/images';
 const PAGE_HEADERS = {
   'content-type': 'text/html; charset=utf-8',
-  // No script runs in the page, whatever somebody uploads.
+  // Block all scripts in the page, regardless of uploaded content.
   'content-security-policy':
     "default-src 'none'; img-src 'self'; style-src 'unsafe-inline'; form-action 'self'; frame-ancestors 'none'",
 };
 const PICTURE_HEADERS = {
-  // What was uploaded is shown as a picture, and never as a page.
+  // Browsers must display uploads as images, never as HTML.
   'x-content-type-options': 'nosniff',
   'content-security-policy': "default-src 'none'; sandbox",
 };
@@ -36,7 +36,7 @@ async function answer(request) {
 }
 
 /**
- * One picture: GET shows it, PUT keeps it, DELETE deletes it.
+ * Handles a request for one image: GET returns it, PUT stores it, DELETE deletes it.
  * @param {Request} request
  * @param {string} name
  */
@@ -59,7 +59,7 @@ async function picture(request, name) {
 }
 
 /**
- * What a browser sends of the page's forms.
+ * Handles a form submitted from the page.
  * @param {Awaited<ReturnType<typeof readForm>>} fields
  */
 function change(fields) {
@@ -68,12 +68,12 @@ function change(fields) {
     const refused = file && keep(file, value);
     if (refused) return refused;
   }
-  // So that reloading the page does not send the form again.
+  // Redirect, so that reloading the page does not resubmit the form.
   return new Response(null, { status: 303, headers: { location: BASE } });
 }
 
 /**
- * Keeps a picture; an answer where it is none.
+ * Stores an image. Returns an error response if the data is not an image.
  * @param {string} name
  * @param {Uint8Array} bytes
  */

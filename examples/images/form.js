@@ -1,7 +1,7 @@
-// What a browser sends of a form with files. The engine's own `formData` garbles these.
+// Parses multipart forms with files, which the engine's own `formData` corrupts.
 
 /**
- * The fields of a form; `file` is the name of one that is a file.
+ * Returns the fields of a form. For a file field, `file` is the file name.
  * @param {Request} request
  */
 export async function readForm(request) {
@@ -22,7 +22,7 @@ export async function readForm(request) {
 }
 
 /**
- * Where a text begins in some bytes; -1 if nowhere.
+ * Returns the offset of `text` in `bytes`, or -1 if it is not found.
  * @param {Uint8Array} bytes
  * @param {string} text
  * @param {number} from
@@ -40,6 +40,6 @@ function find(bytes, text, from) {
  */
 function parameter(head, name) {
   const value = new RegExp(`; ${name}="([^"]*)"`).exec(head)?.[1];
-  // Browsers write these so within quotes.
+  // Browsers escape these characters inside quoted values.
   return value?.replace(/%(22|0D|0A)/g, (encoded) => decodeURIComponent(encoded));
 }

@@ -1,4 +1,4 @@
-// The page with all pictures. It has no script.
+// Renders the gallery page, which contains no scripts.
 
 const STYLE = `
   :root { color-scheme: light dark; --line: color-mix(in srgb, currentColor 18%, transparent) }

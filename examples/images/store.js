@@ -1,14 +1,14 @@
-// Pictures in a container of `wasi:blobstore`.
+// Stores images in a `wasi:blobstore` container.
 import { getContainer } from 'wasi:blobstore/blobstore@0.2.0-draft';
 import { IncomingValue, OutgoingValue } from 'wasi:blobstore/types@0.2.0-draft';
 
-/** As many are shown at once. */
+/** Maximum number of images shown. */
 const SHOWN_MAX = 500;
 const ALL = 2n ** 63n;
-/** As much as a stream promises to take at once. */
+/** Maximum number of bytes that a stream is guaranteed to accept in one write. */
 const PIECE_BYTES = 4096;
 
-/** What files begin with that browsers show as pictures, and as nothing else. */
+/** Signatures of the file formats that browsers display only as images. */
 const TYPES = [
   { type: 'image/jpeg', at: 0, begin: '\xff\xd8\xff' },
   { type: 'image/png', at: 0, begin: '\x89PNG\r\n\x1a\n' },
@@ -18,7 +18,7 @@ const TYPES = [
 ];
 
 /**
- * The type of a picture, by its first bytes; none if it is no picture.
+ * Detects an image's media type from its first bytes. Returns nothing for other data.
  * @param {Uint8Array} bytes
  */
 export function typeOf(bytes) {
@@ -27,7 +27,7 @@ export function typeOf(bytes) {
   return TYPES.find(begins)?.type;
 }
 
-/** Names, sizes and dates of all pictures, the newest first. */
+/** Returns the names, sizes and dates of all images, newest first. */
 export function list() {
   const container = getContainer('images');
   const names = container.listObjects();
@@ -36,7 +36,7 @@ export function list() {
     const [some, end] = names.readStreamObjectNames(BigInt(SHOWN_MAX));
     isLast = end;
     for (const name of some) {
-      // Somebody may delete it meanwhile.
+      // The image may be deleted concurrently.
       if (!container.hasObject(name)) continue;
       const { size, createdAt } = container.objectInfo(name);
       pictures.push({ name, size: Number(size), date: new Date(Number(createdAt) * 1000) });
@@ -65,7 +65,7 @@ export function write(name, bytes) {
   for (let at = 0; at < bytes.length; at += PIECE_BYTES) {
     body.blockingWriteAndFlush(bytes.subarray(at, at + PIECE_BYTES));
   }
-  // The value is complete without its stream.
+  // The stream must be released to complete the value.
   body[Symbol.dispose]();
   OutgoingValue.finish(value);
 }
@@ -76,7 +76,7 @@ export function remove(name) {
 }
 
 /**
- * Why something failed, in words.
+ * Formats an error as text.
  * @param {any} error
  */
 export function reason(error) {

@@ -9,7 +9,7 @@ from wit_world.imports import atomics, batch, store
 from wit_world.imports.types import IncomingRequest, Method_Post, ResponseOutparam
 
 TEXT_LENGTH_MAX = 200
-# As many as are read at once.
+# Maximum number of items read at a time.
 SHOWN_MAX = 1000
 
 PAGE = """<!doctype html>
@@ -48,7 +48,7 @@ def change(items: store.Bucket, form: dict[str, str]) -> None:
     """Adds an item, or removes one that is done."""
     if text := form.get("add", "").strip():
         number = atomics.increment(store.open("numbers"), "last", 1)
-        # A key for each item, so that people who add some at once do not overwrite one another's.
+        # One key per item, so that concurrent additions do not overwrite each other.
         items.set(f"{number:08}", text[:TEXT_LENGTH_MAX].encode())
     if key := form.get("done"):
         items.delete(key)
@@ -64,7 +64,7 @@ def page(items: store.Bucket) -> str:
         cursor = found.cursor
         if cursor is None:
             break
-    # An item that somebody removes meanwhile has no value.
+    # An item that was removed concurrently has no value.
     entries = [entry for entry in batch.get_many(items, sorted(keys)[:SHOWN_MAX]) if entry]
     rows = [ITEM.format(key=escape(key), text=escape(text.decode())) for key, text in entries]
     return PAGE.format(items="\n".join(rows), length=TEXT_LENGTH_MAX)

@@ -6,13 +6,13 @@ from componentize_py_types import Err, Ok
 from wit_world.imports.streams import StreamError_Closed
 from wit_world.imports.types import Fields, IncomingRequest, OutgoingBody, OutgoingResponse, ResponseOutparam
 
-# As much as a stream promises to take at once.
+# Maximum number of bytes that a stream is guaranteed to accept in one write.
 PIECE_BYTES = 4096
 FORM_BYTES_MAX = 65_536
 
 
 def read_form(request: IncomingRequest) -> dict[str, str]:
-    """Reads what a browser sends of a form."""
+    """Reads a submitted form."""
     received = b""
     with request.consume() as body, body.stream() as stream:
         while len(received) < FORM_BYTES_MAX:
@@ -26,7 +26,7 @@ def read_form(request: IncomingRequest) -> dict[str, str]:
 
 
 def respond(response_out: ResponseOutparam, status: int, page: str, **headers: str) -> None:
-    """Answers with a page."""
+    """Responds with an HTML page."""
     fields = {"content-type": "text/html; charset=utf-8", **headers}
     response = OutgoingResponse(Fields.from_list([(name, value.encode()) for name, value in fields.items()]))
     response.set_status_code(status)
@@ -40,5 +40,5 @@ def respond(response_out: ResponseOutparam, status: int, page: str, **headers: s
 
 
 def redirect(response_out: ResponseOutparam, path: str) -> None:
-    """Sends the browser to a page, so that reloading it does not send the form again."""
+    """Redirects the browser, so that reloading the page does not resubmit the form."""
     respond(response_out, 303, "", location=path)

@@ -1,11 +1,11 @@
-"""A program that reads what came with it, and writes to its scratch folder, by Python's own functions."""
+"""A program that reads its bundled files and writes to its scratch directory, using the standard library."""
 
 import tempfile
 from pathlib import Path
 
 from wit_world import exports
 
-SCRATCH = Path("/tmp")  # noqa: S108  The manifest mounts a scratch folder here.
+SCRATCH = Path("/tmp")  # noqa: S108  The manifest mounts a scratch directory here.
 
 
 class Run(exports.Run):

@@ -1,4 +1,4 @@
-"""A program that keeps a text as an object of a container, and tells what the container has then."""
+"""A program that stores text as an object in a container, then prints the container's contents."""
 
 from wit_world import exports
 from wit_world.imports import blobstore, environment

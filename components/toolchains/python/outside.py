@@ -1,4 +1,4 @@
-"""A program that sends its token to the port that its configuration names, by HTTP and by TCP."""
+"""A program that sends its token to the configured port, over HTTP and over TCP."""
 
 import socket
 

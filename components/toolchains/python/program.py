@@ -1,4 +1,4 @@
-"""A program: greets by its arguments, counts the lines of its input, and fails where there is none."""
+"""A program that prints a greeting with its arguments, counts input lines, and fails on empty input."""
 
 import sys
 
@@ -10,8 +10,8 @@ class Run(exports.Run):
     """`wasi:cli/run`."""
 
     def run(self) -> None:
-        # The interpreter was started when the component was built: what it knows in `sys.argv`
-        # and `os.environ` is of then.
+        # The interpreter was started when the component was built, so `sys.argv`
+        # and `os.environ` hold the values from build time.
         greeting = dict(environment.get_environment()).get("GREETING", "Hello")
         print("python:", greeting, *environment.get_arguments()[1:])
         lines = sum(1 for _ in sys.stdin)

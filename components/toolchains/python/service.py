@@ -1,4 +1,4 @@
-"""An HTTP service: GET names the method and the path, POST gives the body back."""
+"""An HTTP service: GET returns the method and the path, POST echoes the body."""
 
 from componentize_py_types import Err, Ok
 from wit_world import exports
@@ -12,7 +12,7 @@ from wit_world.imports.types import (
     ResponseOutparam,
 )
 
-# As much as a stream promises to take at once.
+# Maximum number of bytes that a stream is guaranteed to accept in one write.
 PIECE_BYTES = 4096
 
 

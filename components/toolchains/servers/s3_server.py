@@ -1,15 +1,15 @@
 """An S3 server on loopback, for tests: an empty bucket, `photos`, and `shared` with another program's keys.
 
-It writes its port, a login and a session's keys as a line of JSON, and ends with its standard input.
+Prints its port and its user and session credentials as one line of JSON. Exits when standard input closes.
 """
 
 import json
 import os
 import sys
 
-# Requests after those below need a login with a right signature.
+# All requests after the setup requests below must be correctly signed.
 os.environ["INITIAL_NO_AUTH_ACTION_COUNT"] = "13"
-# Its name is that of a host with a point, and not of a bucket.
+# The server's host name contains a dot; do not parse it as a bucket name.
 os.environ["S3_IGNORE_SUBDOMAIN_BUCKETNAME"] = "1"
 
 import boto3
