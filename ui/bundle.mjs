@@ -1,5 +1,5 @@
-// Puts the page together: `node bundle.mjs DIR`. Each file is compressed by a compressor in JavaScript, which
-// makes the same bytes everywhere; Node's own depends on how it was built.
+// Builds the pages: `node bundle.mjs DIR`. Compresses with a JavaScript library for reproducible output; the
+// output of Node's zlib depends on how Node was built.
 
 import { mkdir, readdir, readFile, rm, writeFile } from "node:fs/promises";
 import { basename, join } from "node:path";
@@ -15,9 +15,9 @@ import {
   sphericalTriangleArea,
 } from "topojson-simplify";
 
-/** All files together, compressed. */
+/** Maximum total compressed size. */
 const BYTES_MAX = 200 * 1024;
-/** The smallest bend of a coast that is kept, in steradians: about 40 km². */
+/** Simplification threshold for coastlines, in steradians: about 40 km². */
 const DETAIL = 1e-6;
 
 const here = import.meta.dirname;
@@ -58,15 +58,15 @@ await rm(out, { recursive: true, force: true });
 await mkdir(out, { recursive: true });
 let total = 0;
 for (const [name, bytes] of Object.entries(files)) {
-  const small = gzipSync(bytes, { level: 9, mtime: 0 });
-  total += small.length;
-  console.log(`${String(small.length).padStart(8)}  ${name}`);
-  await writeFile(join(out, `${name}.gz`), small);
+  const compressed = gzipSync(bytes, { level: 9, mtime: 0 });
+  total += compressed.length;
+  console.log(`${String(compressed.length).padStart(8)}  ${name}`);
+  await writeFile(join(out, `${name}.gz`), compressed);
 }
-console.log(`${String(total).padStart(8)}  in all`);
-if (total > BYTES_MAX) throw new Error(`the page may have ${BYTES_MAX} bytes in all`);
+console.log(`${String(total).padStart(8)}  total`);
+if (total > BYTES_MAX) throw new Error(`the pages exceed the limit of ${BYTES_MAX} bytes`);
 
-/** Land and borders of Natural Earth, as fine as a picture of the whole Earth or a continent needs them. */
+/** Returns Natural Earth's land and borders, simplified for display at global or continental scale. */
 async function world() {
   const whole = JSON.parse(await readFile(join(here, "node_modules/world-atlas/countries-50m.json"), "utf8"));
   const simple = simplify(presimplify(whole, sphericalTriangleArea), DETAIL);
@@ -78,18 +78,18 @@ async function world() {
   return quantize({ ...rest, objects }, 1e4);
 }
 
-/** What the authors of the libraries in the page ask for: their names and terms go with it. */
+/** Returns the names and licence texts of the bundled libraries, as their licences require. */
 async function licences() {
   const inputs = Object.keys(metafile.inputs).map(
     (path) => path.match(/^node_modules\/((?:@[^/]+\/)?[^/]+)/)?.[1],
   );
   const packages = [...new Set([...inputs, "world-atlas"])].filter(Boolean).sort();
   const texts = packages.map(async (name) => {
-    const folder = join(here, "node_modules", name);
-    const { version } = JSON.parse(await readFile(join(folder, "package.json"), "utf8"));
-    const file = (await readdir(folder)).find((name) => /^licen[cs]e/i.test(name));
-    if (!file) throw new Error(`${name} has no text of its licence`);
-    return `${name} ${version}\n\n${(await readFile(join(folder, file), "utf8")).trim()}\n`;
+    const dir = join(here, "node_modules", name);
+    const { version } = JSON.parse(await readFile(join(dir, "package.json"), "utf8"));
+    const file = (await readdir(dir)).find((name) => /^licen[cs]e/i.test(name));
+    if (!file) throw new Error(`${name} has no licence file`);
+    return `${name} ${version}\n\n${(await readFile(join(dir, file), "utf8")).trim()}\n`;
   });
   return (await Promise.all(texts)).join("\n---\n\n");
 }

@@ -1,9 +1,9 @@
-// Requests to the node that served this page, with the token that opened it.
+// Authenticated requests to the node that served this page.
 
 const KEY = "orbweave.token";
 
-/** An answer that says no, with what to do where that is known. */
-export class Refused extends Error {
+/** An error response, with a suggested fix if available. */
+export class ApiError extends Error {
   constructor(
     readonly status: number,
     message: string,
@@ -14,38 +14,38 @@ export class Refused extends Error {
 }
 
 /**
- * Takes the token out of the address, where others could see it and copy it along with the page's place, and
- * keeps it for as long as the tab is open. A code is worth a token, once.
+ * Moves the token from the URL, where it could be seen or copied, to session storage. A single-use code is
+ * first exchanged for a token.
  */
 export async function takeToken(): Promise<void> {
-  const given = new URLSearchParams(location.hash.slice(1));
-  const [token, code] = [given.get("token"), given.get("code")];
+  const params = new URLSearchParams(location.hash.slice(1));
+  const [token, code] = [params.get("token"), params.get("code")];
   if (!token && !code) return;
   history.replaceState(null, "", `${location.pathname}#/`);
   if (token) sessionStorage.setItem(KEY, token);
   else {
-    // One that was used opens nothing, and the page says so.
-    const answer = await post<{ token: string }>("/v1/dashboard/token", { code }).catch(() => undefined);
-    if (answer) sessionStorage.setItem(KEY, answer.token);
+    // A used code yields no token; the page then reports that access is denied.
+    const response = await post<{ token: string }>("/v1/dashboard/token", { code }).catch(() => undefined);
+    if (response) sessionStorage.setItem(KEY, response.token);
   }
 }
 
 export async function request(path: string, init: RequestInit = {}): Promise<Response> {
   const token = sessionStorage.getItem(KEY);
   const headers = { ...init.headers, ...(token ? { authorization: `Bearer ${token}` } : {}) };
-  const answer = await fetch(path, { ...init, headers });
-  if (answer.ok) return answer;
-  const said: { error?: string; fix?: string } = await answer.json().catch(() => ({}));
-  throw new Refused(answer.status, said.error ?? `the node answered ${answer.status}`, said.fix);
+  const response = await fetch(path, { ...init, headers });
+  if (response.ok) return response;
+  const body: { error?: string; fix?: string } = await response.json().catch(() => ({}));
+  throw new ApiError(response.status, body.error ?? `the node returned HTTP ${response.status}`, body.fix);
 }
 
 export async function get<T>(path: string, signal?: AbortSignal): Promise<T> {
-  const answer = await request(path, signal ? { signal } : {});
-  return (await answer.json()) as T;
+  const response = await request(path, signal ? { signal } : {});
+  return (await response.json()) as T;
 }
 
 export async function post<T>(path: string, body: unknown): Promise<T> {
   const headers = { "content-type": "application/json" };
-  const answer = await request(path, { method: "POST", headers, body: JSON.stringify(body) });
-  return (await answer.json()) as T;
+  const response = await request(path, { method: "POST", headers, body: JSON.stringify(body) });
+  return (await response.json()) as T;
 }

@@ -1,83 +1,83 @@
-// The page: how the mesh is, its picture, and what there is in it, or all about one thing.
+// The dashboard: health summary, mesh canvas, and either the overview lists or a detail page.
 
-import type { Live } from "./live";
-import type { Picture } from "./picture";
-import { Mark } from "./shape";
-import { type Chosen, scene } from "./stage/scene";
-import { MeshPicture } from "./stage/view";
-import { concerns, story } from "./story";
+import { type MeshSelection, scene } from "./canvas/scene";
+import { MeshCanvas } from "./canvas/view";
+import type { LiveStream } from "./live";
+import type { MeshState } from "./mesh-state";
+import { StatusIcon } from "./shape";
+import { findProblems, summarize } from "./summary";
 import type { JobView, Sky } from "./types";
-import { Concerns } from "./views/concerns";
-import { Happened, Last } from "./views/events";
+import { EventSection, LatestEvent } from "./views/events";
 import { Header } from "./views/header";
 import { JobPage, Jobs } from "./views/jobs";
 import { Legend } from "./views/legend";
 import { NodePage } from "./views/node";
 import { Nodes } from "./views/nodes";
-import { Notice, Refusal } from "./views/notice";
+import { AccessDenied, Notice } from "./views/notice";
 import { Passes } from "./views/passes";
+import { Problems } from "./views/problems";
 import { StorePage, Stores } from "./views/stores";
 import { WorkloadPage } from "./views/workload";
 import { Workloads } from "./views/workloads";
 
 interface Props {
-  live: Live;
+  live: LiveStream;
   sky: Sky | undefined;
   jobs: JobView[];
   clock: number;
-  place: string[];
+  segments: string[];
 }
 
-export function App({ live, sky, jobs, clock, place }: Props) {
-  const { picture, connection } = live;
-  if (connection.state === "refused") return <Refusal why={connection.why} fix={connection.fix} />;
-  if (picture.at === 0) return <Notice connection={connection} picture={picture} clock={clock} />;
-  const [kind, name] = place;
-  const found = concerns(picture, clock);
-  const { tone, headline, detail } = story(picture, sky, found, clock);
-  document.title = `${headline} ${picture.status?.meshName ?? ""}`;
-  const last = picture.events.at(-1);
-  const stirred = {
+export function App({ live, sky, jobs, clock, segments }: Props) {
+  const { mesh, connection } = live;
+  if (connection.state === "refused") return <AccessDenied why={connection.why} fix={connection.fix} />;
+  if (mesh.at === 0) return <Notice connection={connection} mesh={mesh} clock={clock} />;
+  const [kind, name] = segments;
+  const problems = findProblems(mesh, clock);
+  const { tone, headline, detail } = summarize(mesh, sky, problems, clock);
+  document.title = `${headline} ${mesh.status?.meshName ?? ""}`;
+  const last = mesh.events.at(-1);
+  const activity = {
     key: last ? `${last.atMs} ${last.text}` : "",
     nodes: last ? [last.about ?? last.node] : [],
   };
   return (
     <>
-      <Header picture={picture} connection={connection} clock={clock} jobs={jobs} />
-      <Notice connection={connection} picture={picture} clock={clock} />
+      <Header mesh={mesh} connection={connection} clock={clock} jobs={jobs} />
+      <Notice connection={connection} mesh={mesh} clock={clock} />
       <main class={connection.state === "live" ? "" : "old"}>
         <section class="mesh" aria-label="The mesh">
           <h1 aria-live="polite">
-            {(tone === "warning" || tone === "error") && <Mark shape={tone} says={tone} />} {headline}
+            {(tone === "warning" || tone === "error") && <StatusIcon shape={tone} label={tone} />} {headline}
           </h1>
           <p class="detail">
-            {detail} <Last picture={picture} clock={clock} />
+            {detail} <LatestEvent mesh={mesh} clock={clock} />
           </p>
-          <MeshPicture
-            sceneNow={() => scene(live.picture, sky, Date.now())}
-            chosen={chosen(picture, kind, name)}
-            stirred={stirred}
+          <MeshCanvas
+            sceneNow={() => scene(live.mesh, sky, Date.now())}
+            selected={selectionFor(mesh, kind, name)}
+            activity={activity}
           />
-          <Legend picture={picture} sky={sky} clock={clock} />
+          <Legend mesh={mesh} sky={sky} clock={clock} />
         </section>
-        <section class="things" aria-label={name ? `About ${name}` : "What there is"}>
+        <section class="things" aria-label={name ? `Details of ${name}` : "Overview"}>
           {kind === "workloads" && name ? (
-            <WorkloadPage key={name} picture={picture} name={name} clock={clock} />
+            <WorkloadPage key={name} mesh={mesh} name={name} clock={clock} />
           ) : kind === "nodes" && name ? (
-            <NodePage key={name} picture={picture} sky={sky} id={name} clock={clock} />
+            <NodePage key={name} mesh={mesh} sky={sky} id={name} clock={clock} />
           ) : kind === "stores" && name ? (
-            <StorePage picture={picture} name={name} />
+            <StorePage mesh={mesh} name={name} />
           ) : kind === "jobs" && name ? (
             <JobPage job={jobs.find((job) => job.name === name)} name={name} clock={clock} />
           ) : (
             <>
-              <Concerns found={found} />
-              {sky && <Passes picture={picture} sky={sky} clock={clock} />}
-              <Workloads picture={picture} clock={clock} />
-              <Stores picture={picture} />
-              <Nodes picture={picture} clock={clock} />
+              <Problems problems={problems} />
+              {sky && <Passes mesh={mesh} sky={sky} clock={clock} />}
+              <Workloads mesh={mesh} clock={clock} />
+              <Stores mesh={mesh} />
+              <Nodes mesh={mesh} clock={clock} />
               <Jobs jobs={jobs} clock={clock} />
-              <Happened picture={picture} clock={clock} />
+              <EventSection mesh={mesh} clock={clock} />
             </>
           )}
         </section>
@@ -86,12 +86,14 @@ export function App({ live, sky, jobs, clock, place }: Props) {
   );
 }
 
-/** What the page is about: a node, the voters of a store, or a workload and the nodes that hold its replicas. */
-function chosen(picture: Picture, kind: string | undefined, name: string | undefined): Chosen {
+/**
+ * Returns the selection to highlight: a node, a store's voters, or a workload and the nodes of its replicas.
+ */
+function selectionFor(mesh: MeshState, kind: string | undefined, name: string | undefined): MeshSelection {
   const workload = kind === "workloads" ? name : undefined;
   if (kind === "nodes" && name) return { nodes: [name], workload };
-  const group = kind === "stores" && name ? picture.stores.get(name) : undefined;
+  const group = kind === "stores" && name ? mesh.stores.get(name) : undefined;
   if (group) return { nodes: group.voters.map(({ id }) => id), workload };
-  const holders = [...picture.instances.values()].filter((instance) => instance.workload === workload);
+  const holders = [...mesh.instances.values()].filter((instance) => instance.workload === workload);
   return { nodes: holders.flatMap(({ node }) => node ?? []), workload };
 }

@@ -1,15 +1,15 @@
-// The stream of what changes, read for as long as somebody looks at the page.
+// Reads the node's stream of updates while the page is visible.
 
-import { Refused, request } from "./api";
-import { type Line, Picture } from "./picture";
+import { ApiError, request } from "./api";
+import { type Line, MeshState } from "./mesh-state";
 
-/** The node says something twice a second; after this much silence something is wrong. */
-const SILENCE_MS = 3_000;
-/** After this much the connection is given up, and another one is tried. */
-const DEAD_MS = 10_000;
-/** Between two attempts to reach a node that does not answer. */
-const AGAIN_MS = 1_000;
-/** A page that nobody sees reads on for this long: browsers allow few connections to one address. */
+/** Idle time after which the connection counts as stalled. The node sends a line twice per second. */
+const STALL_MS = 3_000;
+/** Idle time after which the connection is closed and reopened. */
+const IDLE_TIMEOUT_MS = 10_000;
+/** Delay between connection attempts. */
+const RETRY_DELAY_MS = 1_000;
+/** Time for which a hidden page stays connected. Browsers allow few connections per origin. */
 const HIDDEN_MS = 30_000;
 
 export type Connection =
@@ -19,22 +19,22 @@ export type Connection =
   | { state: "lost"; since: number }
   | { state: "refused"; why: string; fix: string | undefined };
 
-/** Follows a node, and tells of each change of the picture or of the connection. */
-export class Live {
-  picture = new Picture();
+/** Subscribes to a node's updates, and calls back when the mesh state or the connection changes. */
+export class LiveStream {
+  mesh = new MeshState();
   connection: Connection = { state: "connecting" };
-  private heardAt = Date.now();
+  private lastResponseAt = Date.now();
   private reading: AbortController | undefined;
 
   constructor(private readonly changed: () => void) {}
 
-  /** Never ends, but where the node refuses this page. */
+  /** Reads and reconnects until the node denies access. */
   async run(): Promise<void> {
-    setInterval(() => this.watch(), 500);
+    setInterval(() => this.checkStall(), 500);
     while (!this.isRefused()) {
-      await seen();
-      await this.read().catch((error) => this.lose(error));
-      if (!this.isRefused()) await pause(AGAIN_MS);
+      await untilVisible();
+      await this.read().catch((error) => this.handleDisconnect(error));
+      if (!this.isRefused()) await pause(RETRY_DELAY_MS);
     }
   }
 
@@ -47,60 +47,60 @@ export class Live {
     this.reading = reading;
     const hidden = whenHidden(() => reading.abort());
     try {
-      const answer = await request("/v1/live", { signal: reading.signal });
-      // Built anew, so that nothing stays that went while nobody looked.
-      let fresh: Picture | undefined = new Picture();
-      for await (const line of lines<Line>(answer)) {
+      const response = await request("/v1/live", { signal: reading.signal });
+      // Start from an empty state, to drop entries that were removed while disconnected.
+      let fresh: MeshState | undefined = new MeshState();
+      for await (const line of lines<Line>(response)) {
         const now = Date.now();
-        this.heardAt = now;
-        (fresh ?? this.picture).take(line, now);
+        this.lastResponseAt = now;
+        (fresh ?? this.mesh).apply(line, now);
         if (line.at === undefined) continue;
         if (fresh) {
-          fresh.continue(this.picture);
-          this.picture = fresh;
+          fresh.mergeEvents(this.mesh);
+          this.mesh = fresh;
           fresh = undefined;
         }
         this.connection = { state: "live" };
         this.changed();
       }
-      this.lose(undefined);
+      this.handleDisconnect(undefined);
     } finally {
       hidden();
       reading.abort();
     }
   }
 
-  private lose(error: unknown): void {
-    if (error instanceof Refused && error.status < 500) {
+  private handleDisconnect(error: unknown): void {
+    if (error instanceof ApiError && error.status < 500) {
       this.connection = { state: "refused", why: error.message, fix: error.fix };
     } else if (this.connection.state !== "lost") {
-      this.connection = { state: "lost", since: this.heardAt };
+      this.connection = { state: "lost", since: this.lastResponseAt };
     }
     this.changed();
   }
 
-  /** A node that was frozen, or is cut off, closes no connection. */
-  private watch(): void {
-    const silence = Date.now() - this.heardAt;
-    if (this.connection.state === "live" && silence > SILENCE_MS) {
-      this.connection = { state: "silent", since: this.heardAt };
+  /** Detects a stalled connection: a frozen or partitioned node does not close it. */
+  private checkStall(): void {
+    const idleMs = Date.now() - this.lastResponseAt;
+    if (this.connection.state === "live" && idleMs > STALL_MS) {
+      this.connection = { state: "silent", since: this.lastResponseAt };
       this.changed();
-    } else if (this.connection.state === "silent" && silence > DEAD_MS) {
+    } else if (this.connection.state === "silent" && idleMs > IDLE_TIMEOUT_MS) {
       this.reading?.abort();
     }
   }
 }
 
-/** The JSON values of an answer, one a line, as they come. */
-export async function* lines<T>(answer: Response): AsyncGenerator<T> {
-  const reader = answer.body?.pipeThrough(new TextDecoderStream()).getReader();
+/** Yields the values of a newline-delimited JSON response as they arrive. */
+export async function* lines<T>(response: Response): AsyncGenerator<T> {
+  const reader = response.body?.pipeThrough(new TextDecoderStream()).getReader();
   let rest = "";
   for (;;) {
-    const piece = await reader?.read();
-    if (!piece || piece.done) return;
-    const pieces = (rest + piece.value).split("\n");
-    rest = pieces.pop() ?? "";
-    for (const line of pieces) if (line) yield JSON.parse(line) as T;
+    const chunk = await reader?.read();
+    if (!chunk || chunk.done) return;
+    const segments = (rest + chunk.value).split("\n");
+    rest = segments.pop() ?? "";
+    for (const line of segments) if (line) yield JSON.parse(line) as T;
   }
 }
 
@@ -108,25 +108,25 @@ function pause(ms: number): Promise<void> {
   return new Promise((resolve) => setTimeout(resolve, ms));
 }
 
-/** Waits until the page can be seen. */
-function seen(): Promise<void> {
+/** Waits until the page is visible. */
+function untilVisible(): Promise<void> {
   if (!document.hidden) return Promise.resolve();
   return new Promise((resolve) =>
     document.addEventListener("visibilitychange", () => resolve(), { once: true }),
   );
 }
 
-/** Calls back once the page has been hidden for a while; what it returns stops that. */
+/** Calls back once the page has been hidden for `HIDDEN_MS`. Returns a function that cancels this. */
 function whenHidden(call: () => void): () => void {
   let timer: ReturnType<typeof setTimeout> | undefined;
-  const look = () => {
+  const resetTimer = () => {
     clearTimeout(timer);
     if (document.hidden) timer = setTimeout(call, HIDDEN_MS);
   };
-  document.addEventListener("visibilitychange", look);
-  look();
+  document.addEventListener("visibilitychange", resetTimer);
+  resetTimer();
   return () => {
     clearTimeout(timer);
-    document.removeEventListener("visibilitychange", look);
+    document.removeEventListener("visibilitychange", resetTimer);
   };
 }

@@ -1,55 +1,61 @@
-// Puts the page together and draws it anew whenever something changed, at most once a frame.
+// Entry point of the dashboard. Renders on every change, at most once per frame.
 
 import { render } from "preact";
 import { takeToken } from "./api";
 import { App } from "./app";
-import { Feed } from "./feed";
-import { Live } from "./live";
-import { parts } from "./place";
+import { LiveStream } from "./live";
+import { Poller } from "./poller";
+import { routeSegments } from "./router";
 import type { JobView, Sky } from "./types";
 
-/** Passes are known for hours ahead, and orbits for more than a turn. */
+/** Polling interval for orbits. A response covers hours of passes and more than one orbit. */
 const SKY_MS = 120_000;
 const JOBS_MS = 5_000;
 
-let isDue = false;
+let isScheduled = false;
 
 function draw(): void {
-  if (isDue) return;
-  isDue = true;
+  if (isScheduled) return;
+  isScheduled = true;
   requestAnimationFrame(() => {
-    isDue = false;
+    isScheduled = false;
     render(
-      <App live={live} sky={sky.value} jobs={jobs.value ?? []} clock={Date.now()} place={parts()} />,
+      <App
+        live={live}
+        sky={sky.value}
+        jobs={jobs.value ?? []}
+        clock={Date.now()}
+        segments={routeSegments()}
+      />,
       root,
     );
   });
 }
 
-/** Orbits and places are in what nodes say of themselves: a new node, or a new start of one, changes them. */
-let plans = "";
+/** Ids and generations of all nodes. Orbits and sites change only when a node joins or restarts. */
+let nodeGenerations = "";
 function changed(): void {
-  const nodes = [...live.picture.nodes.values()];
+  const nodes = [...live.mesh.nodes.values()];
   const now = nodes.map(({ id, generation }) => `${id} ${generation}`).join();
-  if (now !== plans && live.connection.state === "live") {
-    plans = now;
-    void sky.ask();
+  if (now !== nodeGenerations && live.connection.state === "live") {
+    nodeGenerations = now;
+    void sky.poll();
   }
   draw();
 }
 
 const root = document.createElement("div");
-const live = new Live(changed);
-const sky = new Feed<Sky>("/v1/sky", SKY_MS, draw);
-const jobs = new Feed<JobView[]>("/v1/jobs", JOBS_MS, draw);
+const live = new LiveStream(changed);
+const sky = new Poller<Sky>("/v1/sky", SKY_MS, draw);
+const jobs = new Poller<JobView[]>("/v1/jobs", JOBS_MS, draw);
 
 root.id = "app";
 document.body.append(root);
 takeToken().then(() => {
   void live.run();
-  void jobs.ask();
+  void jobs.poll();
 });
 addEventListener("hashchange", draw);
-// Ages grow.
+// Keep relative times current.
 setInterval(draw, 1_000);
 draw();

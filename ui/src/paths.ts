@@ -22,13 +22,13 @@ export function pathText(path: PathView): string {
 }
 
 export function natText({ nat, observed: [seen] }: NetworkView): string {
-  if (nat === "symmetric") return "symmetric: each peer sees another port";
+  if (nat === "symmetric") return "symmetric: each peer sees a different port";
   if (nat === "undetermined" && seen) return `possibly symmetric: one peer sees this node at ${seen}`;
   if (nat === "none" || nat === "unknown") return nat;
   return `peers see this node at ${seen ?? "a translated address"}`;
 }
 
 /** The address at which this machine reaches a listener. */
-export function local(listens: string): string {
+export function localAddress(listens: string): string {
   return listens.replace(/^(0\.0\.0\.0|\[::\]):/, "localhost:");
 }

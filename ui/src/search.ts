@@ -1,69 +1,69 @@
-// One search over all that the page knows.
+// Search across nodes, workloads, replicas, jobs, zones and events.
 
-import type { Picture } from "./picture";
+import type { MeshState } from "./mesh-state";
 import type { JobView } from "./types";
 
-export interface Found {
+export interface SearchResult {
   kind: "node" | "workload" | "replica" | "job" | "zone" | "event";
   title: string;
   text: string;
-  place: string;
+  href: string;
 }
 
-/** What fits a text: all its words, wherever they stand; what is called so comes first. */
-export function search(picture: Picture, jobs: JobView[], text: string, most = 12): Found[] {
+/** Returns the entries that contain all words of the query, title matches first. */
+export function search(mesh: MeshState, jobs: JobView[], text: string, limit = 12): SearchResult[] {
   const words = text.toLowerCase().split(/\s+/).filter(Boolean);
   if (words.length === 0) return [];
-  const scored: { found: Found; score: number }[] = [];
-  for (const found of everything(picture, jobs)) {
-    const title = found.title.toLowerCase();
-    const all = `${title} ${found.text.toLowerCase()}`;
+  const scored: { result: SearchResult; score: number }[] = [];
+  for (const result of allEntries(mesh, jobs)) {
+    const title = result.title.toLowerCase();
+    const all = `${title} ${result.text.toLowerCase()}`;
     if (!words.every((word) => all.includes(word))) continue;
     const first = words[0] ?? "";
-    const called = title === first ? 3 : title.startsWith(first) ? 2 : title.includes(first) ? 1 : 0;
-    scored.push({ found, score: called });
+    const titleScore = title === first ? 3 : title.startsWith(first) ? 2 : title.includes(first) ? 1 : 0;
+    scored.push({ result, score: titleScore });
   }
-  // Of equals the earlier kind stays first, and of events the last.
+  // The sort is stable: ties keep the order of kinds, and events stay newest first.
   return scored
-    .sort((a, b) => b.score - a.score || byName(a.found, b.found))
-    .slice(0, most)
-    .map(({ found }) => found);
+    .sort((a, b) => b.score - a.score || byName(a.result, b.result))
+    .slice(0, limit)
+    .map(({ result }) => result);
 }
 
-/** Nodes, workloads and the like by name; events stay in their order. */
-function byName(a: Found, b: Found): number {
+/** Orders results of one kind by name. Events keep their order. */
+function byName(a: SearchResult, b: SearchResult): number {
   return a.kind === b.kind && a.kind !== "event"
     ? a.title.localeCompare(b.title, "en", { numeric: true })
     : 0;
 }
 
-function* everything(picture: Picture, jobs: JobView[]): Generator<Found> {
-  for (const workload of picture.workloads.values()) {
+function* allEntries(mesh: MeshState, jobs: JobView[]): Generator<SearchResult> {
+  for (const workload of mesh.workloads.values()) {
     if (workload.deleted) continue;
     const { name, version, namespace, application = "", route } = workload;
     const text = [version, namespace, application, route?.host, route?.path].filter(Boolean).join(" · ");
-    yield { kind: "workload", title: name, text, place: `/workloads/${name}` };
+    yield { kind: "workload", title: name, text, href: `/workloads/${name}` };
   }
-  for (const node of picture.nodes.values()) {
+  for (const node of mesh.nodes.values()) {
     const labels = Object.entries(node.labels).map(([key, value]) => `${key}=${value}`);
     const text = [node.state.toLowerCase(), `zone ${node.zone}`, ...labels, ...node.addresses, node.id].join(
       " · ",
     );
-    yield { kind: "node", title: node.name, text, place: `/nodes/${node.id}` };
+    yield { kind: "node", title: node.name, text, href: `/nodes/${node.id}` };
   }
   for (const job of jobs) {
-    yield { kind: "job", title: job.name, text: job.state, place: `/jobs/${job.name}` };
+    yield { kind: "job", title: job.name, text: job.state, href: `/jobs/${job.name}` };
   }
-  for (const zone of picture.zones.values()) {
-    yield { kind: "zone", title: zone.name, text: zone.state.toLowerCase(), place: "/" };
+  for (const zone of mesh.zones.values()) {
+    yield { kind: "zone", title: zone.name, text: zone.state.toLowerCase(), href: "/" };
   }
-  for (const { workload, slot, phase, nodeName } of picture.instances.values()) {
+  for (const { workload, slot, phase, nodeName } of mesh.instances.values()) {
     const text = `${phase.toLowerCase()}${nodeName ? ` on ${nodeName}` : ""}`;
-    yield { kind: "replica", title: `${workload}/${slot}`, text, place: `/workloads/${workload}` };
+    yield { kind: "replica", title: `${workload}/${slot}`, text, href: `/workloads/${workload}` };
   }
-  for (const event of [...picture.events].reverse()) {
-    const text = [event.kind, event.cause, picture.nodeName(event.node)].filter(Boolean).join(" · ");
-    const place = event.workload ? `/workloads/${event.workload}` : `/nodes/${event.about ?? event.node}`;
-    yield { kind: "event", title: event.text, text, place };
+  for (const event of [...mesh.events].reverse()) {
+    const text = [event.kind, event.cause, mesh.nodeName(event.node)].filter(Boolean).join(" · ");
+    const href = event.workload ? `/workloads/${event.workload}` : `/nodes/${event.about ?? event.node}`;
+    yield { kind: "event", title: event.text, text, href };
   }
 }

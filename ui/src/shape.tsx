@@ -1,11 +1,11 @@
-// How things are, as a shape and a colour: neither alone has to be made out.
+// Status icons. Each differs in both shape and colour, for accessibility.
 
 import type { InstanceView, NodeState, NodeView } from "./types";
 
-/** A full disc, half of one, an empty one, a triangle, a cross. */
+/** In order: a filled circle, a half-filled circle, an empty circle, a triangle and a cross. */
 export type Shape = "well" | "busy" | "away" | "warning" | "error";
 
-const OF_NODE: Record<NodeState, Shape> = {
+const NODE_SHAPES: Record<NodeState, Shape> = {
   Alive: "well",
   Suspect: "busy",
   Dark: "away",
@@ -15,7 +15,7 @@ const OF_NODE: Record<NodeState, Shape> = {
 };
 
 export function nodeShape(node: NodeView): Shape {
-  return OF_NODE[node.state] ?? "busy";
+  return NODE_SHAPES[node.state] ?? "busy";
 }
 
 export function instanceShape(instance: InstanceView): Shape {
@@ -43,13 +43,13 @@ const PATHS: Record<Shape, string> = {
   error: "M2.6 1.2 6 4.6l3.4-3.4 1.4 1.4L7.4 6l3.4 3.4-1.4 1.4L6 7.4l-3.4 3.4-1.4-1.4L4.6 6 1.2 2.6Z",
 };
 
-/** The paths, for whoever draws them on a canvas. */
+/** SVG paths of the icons, for drawing on a canvas. */
 export const SHAPES = PATHS;
 
-export function Mark({ shape, says }: { shape: Shape; says?: string | undefined }) {
+export function StatusIcon({ shape, label }: { shape: Shape; label?: string | undefined }) {
   return (
-    <svg class={`mark ${shape}`} viewBox="0 0 12 12" role="img" aria-label={says} aria-hidden={!says}>
-      {says && <title>{says}</title>}
+    <svg class={`mark ${shape}`} viewBox="0 0 12 12" role="img" aria-label={label} aria-hidden={!label}>
+      {label && <title>{label}</title>}
       <path d={PATHS[shape]} fill-rule="evenodd" />
     </svg>
   );

@@ -1,8 +1,8 @@
 // The state of stored data, formatted for display.
 
+import { formatBytes, formatCount } from "./format";
 import type { Shape } from "./shape";
 import type { ChangeView, GroupView, UsageView, VoterView } from "./types";
-import { bytes, count } from "./words";
 
 /** The fill from which a store counts as nearly full, as in `orbweave doctor`. */
 const NEARLY_FULL_PERCENT = 90;
@@ -19,8 +19,8 @@ function fill(store: UsageView): number {
 
 /** The fill of the fullest store, if it is nearly full. */
 function nearlyFull(group: GroupView): number | undefined {
-  const most = Math.max(0, ...group.stores.map(fill));
-  return most >= NEARLY_FULL_PERCENT && !group.deleted ? most : undefined;
+  const fullest = Math.max(0, ...group.stores.map(fill));
+  return fullest >= NEARLY_FULL_PERCENT && !group.deleted ? fullest : undefined;
 }
 
 export function groupShape(group: GroupView): Shape {
@@ -35,7 +35,7 @@ export function groupState(group: GroupView): string {
     group.health === "unavailable" ? "no quorum" : group.health,
     group.change && `moving (${progress(group.change)} %)`,
     full && `${full} % full`,
-    group.lostObjects > 0 && `${count(group.lostObjects, "object")} lost`,
+    group.lostObjects > 0 && `${formatCount(group.lostObjects, "object")} lost`,
   ]
     .filter(Boolean)
     .join(", ");
@@ -63,6 +63,6 @@ export function voterState({ state, percent, drained, tooOld }: VoterView): stri
 }
 
 export function usage(store: UsageView): string {
-  const limit = store.bytesMax ? ` of ${bytes(store.bytesMax)} (${fill(store)} %)` : "";
-  return `${count(store.keys, store.container ? "object" : "key")}, ${bytes(store.bytes)}${limit}`;
+  const limit = store.bytesMax ? ` of ${formatBytes(store.bytesMax)} (${fill(store)} %)` : "";
+  return `${formatCount(store.keys, store.container ? "object" : "key")}, ${formatBytes(store.bytes)}${limit}`;
 }

@@ -1,5 +1,5 @@
-// What the admin API says, as far as the page shows it. The API's own documentation is the rustdoc of
-// `orbweave_host::api`.
+// The admin API's response types, limited to the fields that the page uses. The rustdoc of
+// `orbweave_host::api` documents them.
 
 export type NodeState = "Alive" | "Suspect" | "Dark" | "Overdue" | "Down" | "Left";
 

@@ -2,10 +2,10 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { measures, saving } from "../src/demo/compare";
 import { demoScene } from "../src/demo/globe";
-import type { DemoNode, Way } from "../src/demo/state";
-import { inSkyTime, skyTime } from "../src/demo/time";
+import type { DemoNode, PipelineStats } from "../src/demo/state";
+import { simTime, toSimTime } from "../src/demo/time";
 import type { Sky } from "../src/types";
-import { NOW, node, picture } from "./mesh";
+import { meshState, NOW, node } from "./mesh";
 
 const SKY = NOW + 86_400_000;
 const clock = { nodeMs: NOW, skyMs: SKY, speed: 60 };
@@ -30,7 +30,7 @@ const sky: Sky = {
   leftOut: 0,
 };
 
-/** A satellite, and a station in this state. */
+/** Returns a satellite, and a ground station in the given state. */
 function nodes(state: DemoNode["state"]): DemoNode[] {
   return [
     { name: "a", tier: "ground", id: id("a"), state },
@@ -38,43 +38,46 @@ function nodes(state: DemoNode["state"]): DemoNode[] {
   ];
 }
 
-function way(more: Partial<Way>): Way {
+function pipeline(more: Partial<PipelineStats>): PipelineStats {
   const none = { waitP50Ms: null, waitP95Ms: null, workP50Ms: null, workP95Ms: null };
   return { images: 0, alerts: 0, waiting: 0, bytes: 0, ...none, ...more };
 }
 
-test("in the sky's time a satellite is at the same place, and needs as long as a real one", () => {
-  const [orbit] = inSkyTime(sky, clock).orbits;
+test("simulated time preserves positions and gives realistic orbital periods", () => {
+  const [orbit] = toSimTime(sky, clock).orbits;
   assert.deepEqual([orbit?.periodMs, orbit?.stepMs, orbit?.beginsMs], [94 * 60_000, 60_000, SKY - 60_000]);
-  assert.equal(skyTime(clock, NOW + 500), SKY + 30_000);
-  const { spots, at } = demoScene(picture(), sky, clock, nodes("starting"), NOW);
+  assert.equal(simTime(clock, NOW + 500), SKY + 30_000);
+  const { markers, at } = demoScene(meshState(), sky, clock, nodes("starting"), NOW);
   assert.equal(at, SKY);
-  assert.deepEqual(spots.find(({ name }) => name === "s")?.place, [0, 7_000, 0]);
+  assert.deepEqual(markers.find(({ name }) => name === "s")?.position, [0, 7_000, 0]);
 });
 
-test("the globe shows at once what the demo did to a node", () => {
-  const scene = (state: DemoNode["state"]) => demoScene(picture(node("a")), sky, clock, nodes(state), NOW);
-  assert.deepEqual([scene("up").contacts.length, scene("up").spots[0]?.shape], [1, "well"]);
-  assert.deepEqual([scene("dead").contacts.length, scene("dead").spots[0]?.shape], [0, "error"]);
-  assert.equal(scene("cut-off").spots[0]?.shape, "warning");
+test("the globe shows an injected fault immediately", () => {
+  const scene = (state: DemoNode["state"]) => demoScene(meshState(node("a")), sky, clock, nodes(state), NOW);
+  assert.deepEqual([scene("up").contacts.length, scene("up").markers[0]?.shape], [1, "well"]);
+  assert.deepEqual([scene("dead").contacts.length, scene("dead").markers[0]?.shape], [0, "error"]);
+  assert.equal(scene("cut-off").markers[0]?.shape, "warning");
 });
 
-test("both ways are measured on one scale, and what is not known has no bar", () => {
-  const onBoard = way({ images: 4, alerts: 3, bytes: 20, waitP50Ms: 600_000, waitP95Ms: 1_200_000 });
-  const [sent, alerts, waiting, work] = measures({ onBoard, bentPipe: way({ images: 4, bytes: 2_000 }) }, 60);
+test("both pipelines share a scale, and missing measurements have no bar", () => {
+  const onBoard = pipeline({ images: 4, alerts: 3, bytes: 20, waitP50Ms: 600_000, waitP95Ms: 1_200_000 });
+  const [sent, alerts, waiting, work] = measures(
+    { onBoard, bentPipe: pipeline({ images: 4, bytes: 2_000 }) },
+    60,
+  );
   assert.deepEqual(
-    sent?.bars.map(({ part }) => part),
+    sent?.bars.map(({ fraction }) => fraction),
     [0.01, 1],
   );
   assert.deepEqual(
-    alerts?.bars.map(({ part, text }) => [part, text]),
+    alerts?.bars.map(({ fraction, text }) => [fraction, text]),
     [
       [0.75, "3 of 4"],
       [0, "0 of 4"],
     ],
   );
   assert.deepEqual(
-    waiting?.bars.map(({ part, most, text }) => [part, most, text]),
+    waiting?.bars.map(({ fraction, upper, text }) => [fraction, upper, text]),
     [
       [0.5, 1, "10 min"],
       [0, 0, "none yet"],
@@ -83,9 +86,9 @@ test("both ways are measured on one scale, and what is not known has no bar", ()
   assert.equal(work?.bars[0]?.text, "none yet");
 });
 
-test("what is saved is said once both ways sent something", () => {
-  const onBoard = way({ bytes: 21_000 });
-  assert.equal(saving({ onBoard, bentPipe: way({}) }), undefined);
-  assert.equal(saving({ onBoard, bentPipe: way({ bytes: 9_000_000 }) }), 430);
-  assert.equal(saving({ onBoard, bentPipe: way({ bytes: 30_000 }) }), undefined);
+test("the saving is reported once both pipelines have sent data", () => {
+  const onBoard = pipeline({ bytes: 21_000 });
+  assert.equal(saving({ onBoard, bentPipe: pipeline({}) }), undefined);
+  assert.equal(saving({ onBoard, bentPipe: pipeline({ bytes: 9_000_000 }) }), 430);
+  assert.equal(saving({ onBoard, bentPipe: pipeline({ bytes: 30_000 }) }), undefined);
 });

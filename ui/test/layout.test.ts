@@ -1,13 +1,13 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { layout } from "../src/stage/layout";
+import { layout } from "../src/canvas/layout";
 
 const zone = (name: string, count: number) => ({
   name,
   nodes: Array.from({ length: count }, (_, i) => `${name}${i}`),
 });
 
-test("zones fit into the picture, do not touch, and hold their nodes", () => {
+test("zones fit the canvas, do not overlap, and contain their nodes", () => {
   const fleets = [
     [zone("a", 1)],
     [zone("a", 5), zone("b", 3)],
@@ -32,7 +32,7 @@ test("zones fit into the picture, do not touch, and hold their nodes", () => {
   }
 });
 
-test("a node stays where it is, in whatever order zones are named", () => {
+test("node positions do not depend on the order of zones", () => {
   const zones = [zone("b", 4), zone("a", 4), zone("c", 4)];
   const [one, other] = [layout(zones, 800, 500), layout([...zones].reverse(), 800, 500)];
   for (const [id, place] of one.nodes) assert.deepEqual(other.nodes.get(id), place);

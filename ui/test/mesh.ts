@@ -1,6 +1,6 @@
-// A small mesh, as its node tells of it.
+// Test fixtures: stream lines that describe a small mesh.
 
-import { type Line, Picture } from "../src/picture";
+import { type Line, MeshState } from "../src/mesh-state";
 import type { InstanceView, NodeView, WorkloadView } from "../src/types";
 
 export const NOW = 1_800_000_000_000;
@@ -63,8 +63,8 @@ export function zone(name: string, own: boolean, members: number): Line {
   return { kind: "zone", id: name, value };
 }
 
-export function picture(...lines: Line[]): Picture {
-  const made = new Picture();
-  for (const line of [zone("default", true, 1), ...lines, { at: NOW }]) made.take(line, NOW);
+export function meshState(...lines: Line[]): MeshState {
+  const made = new MeshState();
+  for (const line of [zone("default", true, 1), ...lines, { at: NOW }]) made.apply(line, NOW);
   return made;
 }

@@ -1,10 +1,10 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { local, pathText } from "../src/paths";
-import type { Line } from "../src/picture";
-import { scene } from "../src/stage/scene";
+import { scene } from "../src/canvas/scene";
+import type { Line } from "../src/mesh-state";
+import { localAddress, pathText } from "../src/paths";
 import type { PathView } from "../src/types";
-import { NOW, node, picture } from "./mesh";
+import { meshState, NOW, node } from "./mesh";
 
 const id = (name: string) => name.repeat(64);
 
@@ -13,21 +13,23 @@ function path(name: string, kind: PathView["kind"], more: Partial<PathView> = {}
 }
 
 test("a path is shown with its relay or address, and its reason", () => {
-  const seen = picture(
+  const state = meshState(
     path("b", "direct", { address: "192.0.2.1:8081" }),
     path("c", "relayed", { viaName: "b" }),
   );
-  assert.deepEqual([...seen.paths.values()].map(pathText), ["direct to 192.0.2.1:8081: why", "via b: why"]);
+  assert.deepEqual([...state.paths.values()].map(pathText), ["direct to 192.0.2.1:8081: why", "via b: why"]);
 });
 
 test("the graph marks relayed links of this node, and omits those without a path", () => {
   const nodes = ["a", "b", "c", "d"].map((name) => node(name));
-  const seen = picture(...nodes, path("b", "direct"), path("c", "relayed"), path("d", "none"));
-  const ways = scene(seen, undefined, NOW).ways.map((way) => `${way.from[0]}${way.to[0]} ${way.quality}`);
-  assert.deepEqual(ways, ["ab unknown", "ac relayed", "bc unknown", "bd unknown", "cd unknown"]);
+  const state = meshState(...nodes, path("b", "direct"), path("c", "relayed"), path("d", "none"));
+  const links = scene(state, undefined, NOW).links.map(
+    (link) => `${link.from[0]}${link.to[0]} ${link.quality}`,
+  );
+  assert.deepEqual(links, ["ab unknown", "ac relayed", "bc unknown", "bd unknown", "cd unknown"]);
 });
 
 test("a listener on all addresses is reached at localhost", () => {
-  const shown = ["0.0.0.0:8080", "[::]:8080", "10.0.0.0:8080"].map(local);
+  const shown = ["0.0.0.0:8080", "[::]:8080", "10.0.0.0:8080"].map(localAddress);
   assert.deepEqual(shown, ["localhost:8080", "localhost:8080", "10.0.0.0:8080"]);
 });

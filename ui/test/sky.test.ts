@@ -1,6 +1,14 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { ground, openPasses, type Place, placeAt, ringAt, sunAt, under } from "../src/sky";
+import {
+  groundPoint,
+  groundPosition,
+  openPasses,
+  type Position,
+  positionAt,
+  ringAt,
+  sunAt,
+} from "../src/sky";
 import type { Orbit } from "../src/types";
 
 const KM = 6_921;
@@ -8,8 +16,8 @@ const PERIOD_MS = 5_730_000;
 const TURN_PER_MS = (2 * Math.PI) / 86_164_090.5;
 const TILT = (53 / 180) * Math.PI;
 
-/** A circle around the Earth, seen from the turning ground. */
-function circle(ms: number): Place {
+/** A circular orbit in Earth-fixed coordinates. */
+function circle(ms: number): Position {
   const angle = (ms / PERIOD_MS) * 2 * Math.PI;
   const [x, y, z] = [Math.cos(angle), Math.sin(angle) * Math.cos(TILT), Math.sin(angle) * Math.sin(TILT)];
   const turn = ms * TURN_PER_MS;
@@ -26,23 +34,23 @@ const orbit: Orbit = {
   points: Array.from({ length: 97 }, (_, i) => circle(i * STEP_MS)),
 };
 
-function distance(a: Place, b: Place): number {
+function distance(a: Position, b: Position): number {
   return Math.hypot(a[0] - b[0], a[1] - b[1], a[2] - b[2]);
 }
 
-test("between its points a satellite is where it should be", () => {
+test("positions are interpolated accurately between orbit points", () => {
   for (let at = 1_000; at < PERIOD_MS; at += 17_300) {
-    const place = placeAt(orbit, at);
+    const place = positionAt(orbit, at);
     assert.ok(place && distance(place, circle(at)) < 3, `at ${at}`);
   }
-  assert.equal(placeAt(orbit, -1), undefined);
-  assert.equal(placeAt(orbit, 97 * STEP_MS), undefined);
+  assert.equal(positionAt(orbit, -1), undefined);
+  assert.equal(positionAt(orbit, 97 * STEP_MS), undefined);
 });
 
-test("its ring is closed and stands still while the Earth turns", () => {
+test("an orbit's ring is closed and stays fixed while the Earth rotates", () => {
   const at = 600_000;
   const ring = ringAt(orbit, at);
-  // All on one plane through the middle of the Earth: the one that it is in now.
+  // All points lie in the current orbital plane, which passes through the Earth's centre.
   const [a, b] = [circle(at), ring[20]];
   assert.ok(b);
   const normal = [a[1] * b[2] - a[2] * b[1], a[2] * b[0] - a[0] * b[2], a[0] * b[1] - a[1] * b[0]] as const;
@@ -52,15 +60,15 @@ test("its ring is closed and stands still while the Earth turns", () => {
     assert.ok(Math.abs(off) < 3, `${off} km`);
   }
   assert.deepEqual(ring[0], ring.at(-1));
-  assert.ok(distance(ring.at(-2) as Place, a) < 600);
+  assert.ok(distance(ring.at(-2) as Position, a) < 600);
 });
 
-test("a place on the ground is under itself", () => {
-  const [longitude, latitude] = under(ground([8.54, 47.37], 550));
+test("ground coordinates round-trip through a position", () => {
+  const [longitude, latitude] = groundPoint(groundPosition([8.54, 47.37], 550));
   assert.ok(Math.abs(longitude - 8.54) < 1e-9 && Math.abs(latitude - 47.37) < 1e-9);
 });
 
-test("the sun stands where almanacs have it", () => {
+test("the sun's position matches the almanac", () => {
   const near = (at: string, longitude: number, latitude: number) => {
     const [lon, lat] = sunAt(Date.parse(at));
     assert.ok(Math.abs(lon - longitude) < 0.3 && Math.abs(lat - latitude) < 0.3, `${at}: ${lon}, ${lat}`);
@@ -72,7 +80,7 @@ test("the sun stands where almanacs have it", () => {
   near("2026-11-03T06:00:00Z", 85.9, -15.0);
 });
 
-test("a pass is open from its beginning until before its end", () => {
+test("a pass is open from its start (inclusive) to its end (exclusive)", () => {
   const passes = [{ node: "a", beginsMs: 10, endsMs: 20 }];
   assert.deepEqual(
     [9, 10, 19, 20].map((at) => openPasses(passes, at).length),

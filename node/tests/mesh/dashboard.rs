@@ -71,7 +71,7 @@ async fn the_page_shows_what_the_api_says_and_follows_a_kill() {
 
     let begun = Instant::now();
     mesh.nodes[0].kill();
-    page.until("document.querySelector('[role=alert]')?.innerText.includes('n1 does not answer')").await;
+    page.until("document.querySelector('[role=alert]')?.innerText.includes('n1 is not responding')").await;
     let took = begun.elapsed();
     println!("the page says that its own node is dead {took:?} after that was killed");
     assert!(took < FOLLOWS, "{took:?}");

@@ -1,14 +1,14 @@
-// Whoever does not want to wait for the script makes things happen.
+// Buttons that trigger faults ahead of the demo's schedule.
 
 import { useState } from "preact/hooks";
 import { request } from "../api";
 import type { Action } from "./state";
 
-const SAYS: Record<Action["state"], string> = {
+const LABELS: Record<Action["state"], string> = {
   ready: "",
-  running: "happening now",
+  running: "in progress",
   done: "done",
-  unavailable: "not now",
+  unavailable: "unavailable",
 };
 
 interface Props {
@@ -18,21 +18,21 @@ interface Props {
 }
 
 export function Actions({ actions, isOver, done }: Props) {
-  const [asked, setAsked] = useState<string>();
+  const [pendingId, setPendingId] = useState<string>();
   const [failure, setFailure] = useState("");
   const start = async (id: string) => {
-    setAsked(id);
+    setPendingId(id);
     setFailure("");
     await request(`/demo/actions/${encodeURIComponent(id)}`, { method: "POST" }).catch((error) =>
-      setFailure(`That did not work: ${error.message}.`),
+      setFailure(`The action failed: ${error.message}.`),
     );
-    setAsked(undefined);
+    setPendingId(undefined);
     done();
   };
   return (
     <section class="actions">
       <h2>
-        Break something <small>{isOver ? "once more" : "or wait: the demo does it by itself"}</small>
+        Break something <small>{isOver ? "again" : "or wait for the scheduled faults"}</small>
       </h2>
       <div>
         {actions.map(({ id, label, state }) => (
@@ -40,10 +40,10 @@ export function Actions({ actions, isOver, done }: Props) {
             key={id}
             type="button"
             class={`act ${state}`}
-            aria-disabled={state !== "ready" || asked !== undefined}
-            onClick={() => state === "ready" && !asked && void start(id)}
+            aria-disabled={state !== "ready" || pendingId !== undefined}
+            onClick={() => state === "ready" && !pendingId && void start(id)}
           >
-            {label} <small>{asked === id ? "asking" : SAYS[state]}</small>
+            {label} <small>{pendingId === id ? "starting" : LABELS[state]}</small>
           </button>
         ))}
       </div>

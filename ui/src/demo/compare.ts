@@ -1,40 +1,47 @@
-// The two ways from an image to an alert, as bars of one scale and words.
+// Compares the two image-to-alert pipelines as labelled bars on a common scale.
 
-import { bytes, roundTrip, span } from "../words";
-import type { DemoState, Way } from "./state";
+import { formatBytes, formatDuration, formatRoundTrip } from "../format";
+import type { DemoState, PipelineStats } from "./state";
 
 export interface Bar {
-  way: "on-board" | "bent-pipe";
+  pipeline: "on-board" | "bent-pipe";
   name: string;
-  /** Parts of the longest bar: half of all cases are within the first, nearly all within the second. */
-  part: number;
-  most: number;
+  /** Fractions of the longest bar: the value (for durations, p50) and its upper bound (p95). */
+  fraction: number;
+  upper: number;
   text: string;
   more: string;
 }
 
 export interface Measure {
   title: string;
-  /** In which time it is told. */
+  /** The time base: simulated or real. */
   time: string;
   bars: Bar[];
 }
 
 interface Amount {
-  /** None yet: then there is no bar, and the words say so. */
+  /** Null until measured; no bar is drawn then. */
   value: number | null;
-  most?: number | null;
+  upper?: number | null;
   text: string;
   more?: string;
 }
 
 export function measures({ onBoard, bentPipe }: DemoState["ways"], speed: number): Measure[] {
-  const measure = (title: string, time: string, of: (way: Way) => Amount): Measure => {
-    const amounts = [of(onBoard), of(bentPipe)];
-    const longest = Math.max(1, ...amounts.map(({ value, most }) => Math.max(value ?? 0, most ?? 0)));
-    const bar = (i: 0 | 1, way: Bar["way"], name: string): Bar => {
-      const { value, most, text, more = "" } = amounts[i] as Amount;
-      return { way, name, part: (value ?? 0) / longest, most: (most ?? value ?? 0) / longest, text, more };
+  const measure = (title: string, time: string, amountOf: (pipeline: PipelineStats) => Amount): Measure => {
+    const amounts = [amountOf(onBoard), amountOf(bentPipe)];
+    const longest = Math.max(1, ...amounts.map(({ value, upper }) => Math.max(value ?? 0, upper ?? 0)));
+    const bar = (i: 0 | 1, pipeline: Bar["pipeline"], name: string): Bar => {
+      const { value, upper, text, more = "" } = amounts[i] as Amount;
+      return {
+        pipeline,
+        name,
+        fraction: (value ?? 0) / longest,
+        upper: (upper ?? value ?? 0) / longest,
+        text,
+        more,
+      };
     };
     return {
       title,
@@ -43,37 +50,38 @@ export function measures({ onBoard, bentPipe }: DemoState["ways"], speed: number
     };
   };
   return [
-    measure("Sent down", "", ({ bytes: sent }) => ({
+    measure("Data downlinked", "", ({ bytes: sent }) => ({
       value: sent,
-      text: sent > 0 ? bytes(sent) : "nothing yet",
+      text: sent > 0 ? formatBytes(sent) : "nothing yet",
     })),
-    measure("Alerts on the ground", "", ({ alerts, images }) => ({
+    measure("Alerts delivered", "", ({ alerts, images }) => ({
       value: alerts,
-      most: images,
+      upper: images,
       text: `${alerts} of ${images}`,
     })),
-    measure(
-      "Waiting for a station",
-      `sky time, ${speed} times faster here`,
-      ({ alerts, waitP50Ms, waitP95Ms }) => times(alerts, waitP50Ms, waitP95Ms, span),
+    measure("Waiting for a station", `simulated time, ${speed}× speed`, ({ alerts, waitP50Ms, waitP95Ms }) =>
+      times(alerts, waitP50Ms, waitP95Ms, formatDuration),
     ),
-    measure("Computing and sending", "real time, counted apart", ({ alerts, workP50Ms, workP95Ms }) =>
-      times(alerts, workP50Ms, workP95Ms, (ms) => roundTrip(ms * 1_000)),
+    measure("Detecting and sending", "real time, measured separately", ({ alerts, workP50Ms, workP95Ms }) =>
+      times(alerts, workP50Ms, workP95Ms, (ms) => formatRoundTrip(ms * 1_000)),
     ),
   ];
 }
 
 function times(
   alerts: number,
-  half: number | null,
-  most: number | null,
-  words: (ms: number) => string,
+  p50: number | null,
+  upper: number | null,
+  format: (ms: number) => string,
 ): Amount {
-  if (alerts === 0 || half === null) return { value: null, text: "none yet" };
-  return { value: half, most, text: words(half), more: most === null ? "" : `95 % within ${words(most)}` };
+  if (alerts === 0 || p50 === null) return { value: null, text: "none yet" };
+  return { value: p50, upper, text: format(p50), more: upper === null ? "" : `95 % within ${format(upper)}` };
 }
 
-/** How many times less is sent where ships are found on board; none before both ways sent something. */
+/**
+ * Returns the factor by which on-board detection reduces the bytes sent, once both pipelines have sent data
+ * and it is at least 2.
+ */
 export function saving({ onBoard, bentPipe }: DemoState["ways"]): number | undefined {
   if (onBoard.bytes === 0 || bentPipe.bytes === 0) return undefined;
   const times = bentPipe.bytes / onBoard.bytes;

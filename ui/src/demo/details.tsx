@@ -1,43 +1,43 @@
-// The ordinary dashboard's lists: what runs where, nodes, events, and all about one of them.
+// The dashboard's lists and detail pages, embedded in the demo page.
 
-import type { Picture } from "../picture";
+import type { MeshState } from "../mesh-state";
 import type { Sky } from "../types";
-import { Happened } from "../views/events";
+import { EventSection } from "../views/events";
 import { NodePage } from "../views/node";
 import { Nodes } from "../views/nodes";
 import { Passes } from "../views/passes";
 import { WorkloadPage } from "../views/workload";
 import { Workloads } from "../views/workloads";
-import { SoFar } from "./so-far";
 import type { DemoState } from "./state";
+import { Timeline } from "./timeline";
 
 interface Props {
-  picture: Picture;
+  mesh: MeshState;
   state: DemoState;
-  /** In the sky's time, as `skyClock` is. */
+  /** In simulated time, like `skyClock`. */
   sky: Sky | undefined;
   skyClock: number;
   clock: number;
-  place: string[];
+  segments: string[];
 }
 
-export function Details({ picture, state, sky, skyClock, clock, place: [kind, name] }: Props) {
+export function Details({ mesh, state, sky, skyClock, clock, segments: [kind, name] }: Props) {
   if (kind === "workloads" && name) {
-    return <WorkloadPage key={name} picture={picture} name={name} clock={clock} />;
+    return <WorkloadPage key={name} mesh={mesh} name={name} clock={clock} />;
   }
   if (kind === "nodes" && name) {
-    return <NodePage key={name} picture={picture} sky={undefined} id={name} clock={clock} />;
+    return <NodePage key={name} mesh={mesh} sky={undefined} id={name} clock={clock} />;
   }
   return (
     <>
       <a class="back" href="#/">
-        The story
+        Overview
       </a>
-      <SoFar log={state.log} />
-      {sky && <Passes picture={picture} sky={sky} clock={skyClock} />}
-      <Workloads picture={picture} clock={clock} />
-      <Nodes picture={picture} clock={clock} />
-      <Happened picture={picture} clock={clock} />
+      <Timeline log={state.log} />
+      {sky && <Passes mesh={mesh} sky={sky} clock={skyClock} />}
+      <Workloads mesh={mesh} clock={clock} />
+      <Nodes mesh={mesh} clock={clock} />
+      <EventSection mesh={mesh} clock={clock} />
     </>
   );
 }

@@ -1,6 +1,6 @@
-// Who takes part, by where they are: shown until there is an image to look at.
+// The demo's nodes by tier, shown until the first image arrives.
 
-import { Mark, type Shape } from "../shape";
+import { type Shape, StatusIcon } from "../shape";
 import type { DemoNode } from "./state";
 
 const TIERS: Record<DemoNode["tier"], string> = {
@@ -20,7 +20,7 @@ export const SHAPES: Record<DemoNode["state"], Shape> = {
 export function Fleet({ nodes }: { nodes: DemoNode[] }) {
   return (
     <section class="fleet">
-      <h2>Who takes part</h2>
+      <h2>Nodes</h2>
       <dl>
         {(Object.keys(TIERS) as DemoNode["tier"][]).map((tier) => (
           <div key={tier}>
@@ -29,7 +29,7 @@ export function Fleet({ nodes }: { nodes: DemoNode[] }) {
               .filter((node) => node.tier === tier)
               .map(({ name, state }) => (
                 <dd key={name}>
-                  <Mark shape={SHAPES[state] ?? "busy"} says={state} /> {name}
+                  <StatusIcon shape={SHAPES[state] ?? "busy"} label={state} /> {name}
                 </dd>
               ))}
           </div>

@@ -1,42 +1,42 @@
-// The globe of the dashboard, with what the demo knows of its nodes: it knows them before they have started, and
-// at once what it did to them.
+// Builds the globe's scene from the demo's node list, which includes nodes that have not started and reflects
+// injected faults immediately.
 
-import type { Picture } from "../picture";
+import { positionLookup, quality, type Scene, type SceneNode } from "../canvas/scene";
+import type { MeshState } from "../mesh-state";
 import { openPasses } from "../sky";
-import { placesIn, quality, type Scene, type Spot } from "../stage/scene";
 import type { Sky } from "../types";
 import { SHAPES } from "./fleet";
 import type { DemoNode } from "./state";
-import { inSkyTime, type SkyClock, skyTime } from "./time";
+import { type SimClock, simTime, toSimTime } from "./time";
 
 export function demoScene(
-  picture: Picture,
-  told: Sky | undefined,
-  clock: SkyClock,
+  mesh: MeshState,
+  reportedSky: Sky | undefined,
+  clock: SimClock,
   nodes: DemoNode[],
   now: number,
 ): Scene {
-  const at = skyTime(clock, picture.now(now));
-  const sky = told && inSkyTime(told, clock);
-  const placeOf = placesIn(sky, at);
-  const spots = nodes.map(
-    ({ id, name, tier, state }): Spot => ({
+  const at = simTime(clock, mesh.now(now));
+  const sky = reportedSky && toSimTime(reportedSky, clock);
+  const positionOf = positionLookup(sky, at);
+  const markers = nodes.map(
+    ({ id, name, tier, state }): SceneNode => ({
       id,
       name,
       shape: SHAPES[state] ?? "busy",
       zone: "",
-      isThis: false,
+      isLocal: false,
       isSatellite: tier === "satellite",
       replicas: [],
-      place: placeOf(id),
+      position: positionOf(id),
     }),
   );
-  const up = new Map(spots.filter(({ shape }) => shape === "well").map((spot) => [spot.id, spot]));
+  const up = new Map(markers.filter(({ shape }) => shape === "well").map((marker) => [marker.id, marker]));
   const isOnGround = (id: string) => up.get(id)?.isSatellite === false;
   return {
     mode: "globe",
-    spots: spots.filter(({ place }) => place),
-    ways: [...picture.links.values()]
+    markers: markers.filter(({ position }) => position),
+    links: [...mesh.links.values()]
       .filter(({ between }) => between.every(isOnGround))
       .map(({ between: [from, to], rttUs }) => ({ from, to, quality: quality(rttUs) })),
     orbits: sky?.orbits ?? [],

@@ -1,47 +1,50 @@
-// Puts the page of the demo together, and draws it anew whenever something changed, at most once a frame.
+// Entry point of the demo page. Renders on every change, at most once per frame.
 
 import { render } from "preact";
 import { takeToken } from "../api";
-import { Feed } from "../feed";
-import { Live } from "../live";
-import { parts } from "../place";
+import { LiveStream } from "../live";
+import { Poller } from "../poller";
+import { routeSegments } from "../router";
 import type { Sky } from "../types";
-import { Follower } from "./follow";
 import { Page } from "./page";
+import { DemoPoller } from "./poller";
 
-/** Satellites fly once around the Earth in a minute and a half. */
+/** Polling interval for orbits. A simulated orbit takes about 90 seconds. */
 const SKY_MS = 3_000;
 
-let isDue = false;
+let isScheduled = false;
 
 function draw(): void {
-  if (isDue) return;
-  isDue = true;
+  if (isScheduled) return;
+  isScheduled = true;
   requestAnimationFrame(() => {
-    isDue = false;
-    render(<Page demo={demo} live={live} sky={sky.value} clock={Date.now()} place={parts()} />, root);
+    isScheduled = false;
+    render(
+      <Page demo={demo} live={live} sky={sky.value} clock={Date.now()} segments={routeSegments()} />,
+      root,
+    );
   });
 }
 
-/** The globe wants its sky as soon as the demo has one. */
+/** Fetches the orbits as soon as they are available, and renders. */
 function changed(): void {
-  if (!sky.value) void sky.ask();
+  if (!sky.value) void sky.poll();
   draw();
 }
 
 const root = document.createElement("div");
-const demo = new Follower(changed);
-const live = new Live(draw);
-const sky = new Feed<Sky>("/v1/sky", SKY_MS, draw);
+const demo = new DemoPoller(changed);
+const live = new LiveStream(draw);
+const sky = new Poller<Sky>("/v1/sky", SKY_MS, draw);
 
 root.id = "app";
 document.body.append(root);
 takeToken().then(() => {
   void demo.run();
   void live.run();
-  void sky.ask();
+  void sky.poll();
 });
 addEventListener("hashchange", draw);
-// The sky's clock goes on between two answers.
+// Advance the simulated clock between responses.
 setInterval(draw, 1_000);
 draw();

@@ -1,158 +1,168 @@
-// The page of the demo: what happens, on the globe and in words, and what it shows.
+// The demo page: introduction, caption, globe, results and next steps.
 
 import { useEffect, useRef } from "preact/hooks";
-import type { Live } from "../live";
-import { Mark } from "../shape";
-import { MeshPicture } from "../stage/view";
+import { MeshCanvas } from "../canvas/view";
+import { formatDuration } from "../format";
+import type { LiveStream } from "../live";
+import { StatusIcon } from "../shape";
 import type { Sky } from "../types";
-import { span } from "../words";
 import { Actions } from "./actions";
 import { Details } from "./details";
 import { Fleet } from "./fleet";
-import type { Follower } from "./follow";
 import { demoScene } from "./globe";
+import { Guarantees } from "./guarantees";
+import { Introduction, NextSteps } from "./guide";
+import { DemoHeader } from "./header";
 import { LastPhoto } from "./photo";
-import { PromisesKept } from "./promises";
-import { SoFar } from "./so-far";
+import { PipelineComparison } from "./pipelines";
+import type { DemoPoller } from "./poller";
 import type { DemoState } from "./state";
-import { inSkyTime, skyTime } from "./time";
-import { Top } from "./top";
-import { Ways } from "./ways";
+import { simTime, toSimTime } from "./time";
+import { Timeline } from "./timeline";
 
-/** Lines of the log that stand beside the globe. */
-const LATELY = 4;
+/** Number of log lines shown beside the globe. */
+const RECENT_LINES = 4;
 
 interface Props {
-  demo: Follower;
-  live: Live;
+  demo: DemoPoller;
+  live: LiveStream;
   sky: Sky | undefined;
   clock: number;
-  place: string[];
+  segments: string[];
 }
 
-export function Page({ demo, live, sky, clock, place }: Props) {
-  const { state, refusal } = demo;
-  const beside = useRef<HTMLElement>(null);
-  const where = place.join("/");
+export function Page({ demo, live, sky, clock, segments }: Props) {
+  const { state, accessError } = demo;
+  const sidePanel = useRef<HTMLElement>(null);
+  const route = segments.join("/");
   useEffect(() => {
-    // On a phone what was asked for is below the globe.
-    if (where) beside.current?.scrollIntoView();
-  }, [where]);
-  if (refusal) return <Words title="This page cannot be opened." text={`The demo says: ${refusal}.`} />;
-  const silence = demo.silence(clock);
+    // On a phone, the details are below the globe.
+    if (route) sidePanel.current?.scrollIntoView();
+  }, [route]);
+  if (accessError)
+    return <MessagePage title="This page cannot be opened." text={`Access was denied: ${accessError}.`} />;
+  const staleMs = demo.staleMs(clock);
   if (!state) {
-    return silence === undefined ? (
-      <Words title="Asking the demo…" text="" />
+    return staleMs === undefined ? (
+      <MessagePage title="Connecting to the demo…" text="" />
     ) : (
-      <Words title="The demo does not answer." text="This page goes on asking." />
+      <MessagePage title="The demo is not responding." text="Retrying." />
     );
   }
-  const { picture } = live;
-  const skyClock = { nodeMs: picture.now(demo.heardAt), skyMs: state.clock.skyMs, speed: state.clock.speed };
-  // Without news the sky stands still, as all else does.
-  const at = silence === undefined ? clock : demo.heardAt;
-  const now = skyTime(skyClock, picture.now(at));
+  const { mesh } = live;
+  const skyClock = {
+    nodeMs: mesh.now(demo.lastResponseAt),
+    skyMs: state.clock.skyMs,
+    speed: state.clock.speed,
+  };
+  // Freeze the simulated time while the state is stale.
+  const at = staleMs === undefined ? clock : demo.lastResponseAt;
+  const now = simTime(skyClock, mesh.now(at));
   const { phase, headline, detail, latest } = state;
-  const hurt = hurtNow(state);
-  const eye = state.nodes.find(({ name }) => name === latest?.satellite)?.id;
-  const [kind, name] = place;
-  const asked = kind === "nodes" ? name : undefined;
-  const chosen = asked ?? eye;
+  const faulty = faultyNode(state);
+  const imagingNode = state.nodes.find(({ name }) => name === latest?.satellite)?.id;
+  const [kind, name] = segments;
+  const routeNode = kind === "nodes" ? name : undefined;
+  const selected = routeNode ?? imagingNode;
   document.title = `${headline}: Orbweave`;
   return (
     <>
-      <Top state={state} skyMs={now} isLive={silence === undefined} />
-      {silence !== undefined && <Silence phase={phase} silence={silence} />}
-      <main class={silence === undefined || phase === "over" ? "" : "old"}>
-        <section class="mesh" aria-label="What happens">
+      <DemoHeader state={state} skyMs={now} isLive={staleMs === undefined} />
+      {staleMs !== undefined && <StaleNotice phase={phase} staleMs={staleMs} />}
+      <Introduction />
+      <main class={staleMs === undefined || phase === "over" ? "" : "old"}>
+        <section class="mesh" aria-label="Current phase">
           <h1 aria-live="polite">
-            {hurt && <Mark shape={hurt.state === "dead" ? "error" : "warning"} />} {headline}
+            {faulty && <StatusIcon shape={faulty.state === "dead" ? "error" : "warning"} />} {headline}
           </h1>
           <p class="detail">{detail}</p>
-          <MeshPicture
+          <MeshCanvas
             sceneNow={() =>
-              demoScene(picture, sky, skyClock, state.nodes, silence === undefined ? Date.now() : at)
+              demoScene(mesh, sky, skyClock, state.nodes, staleMs === undefined ? Date.now() : at)
             }
-            chosen={{ nodes: chosen ? [chosen] : [], workload: undefined }}
-            stirred={{ key: latest?.id ?? "", nodes: eye ? [eye] : [] }}
-            faced={asked ?? hurt?.id}
+            selected={{ nodes: selected ? [selected] : [], workload: undefined }}
+            activity={{ key: latest?.id ?? "", nodes: imagingNode ? [imagingNode] : [] }}
+            focusedNode={routeNode ?? faulty?.id}
           />
           <p class="legend">
             <span>
-              <i class="line contact" /> talks to a station
+              <i class="line contact" /> in contact with a station
             </span>
             <span>
-              <i class="eye" /> took the last image
+              <i class="eye" /> took the latest image
             </span>
           </p>
-          <PromisesKept promises={state.promises} way={state.ways.onBoard} />
+          <Guarantees promises={state.promises} pipeline={state.ways.onBoard} />
         </section>
-        <section class="things" ref={beside} aria-label={place.length > 0 ? "Details" : "What it shows"}>
-          {place.length > 0 ? (
+        <section class="things" ref={sidePanel} aria-label={segments.length > 0 ? "Details" : "Results"}>
+          {segments.length > 0 ? (
             <Details
-              picture={picture}
+              mesh={mesh}
               state={state}
-              sky={sky && inSkyTime(sky, skyClock)}
-              skyClock={now - picture.ahead}
+              sky={sky && toSimTime(sky, skyClock)}
+              skyClock={now - mesh.clockOffsetMs}
               clock={clock}
-              place={place}
+              segments={segments}
             />
           ) : (
             <>
               {latest ? <LastPhoto photo={latest} /> : <Fleet nodes={state.nodes} />}
-              <Ways ways={state.ways} speed={state.clock.speed} />
-              {silence === undefined && state.actions.some((action) => action.state !== "unavailable") && (
-                <Actions actions={state.actions} isOver={phase === "over"} done={() => void demo.ask()} />
+              <PipelineComparison ways={state.ways} speed={state.clock.speed} />
+              {staleMs === undefined && state.actions.some((action) => action.state !== "unavailable") && (
+                <Actions actions={state.actions} isOver={phase === "over"} done={() => void demo.poll()} />
               )}
               <a class="link" href="#/details">
                 All details: workloads, nodes, events →
               </a>
               <div class="lately">
-                <SoFar log={state.log.slice(-LATELY)} />
+                <Timeline log={state.log.slice(-RECENT_LINES)} />
               </div>
             </>
           )}
         </section>
       </main>
+      <NextSteps />
     </>
   );
 }
 
-/** By phase, the tier of the node that it is about. */
-const HURTS: Record<string, string> = {
+/** The tier of the node that fails in each phase. */
+const FAULT_TIERS: Record<string, string> = {
   "station-lost": "ground",
   "satellite-dead": "satellite",
   "cloud-cut-off": "cloud",
 };
 
-/** The node that was hurt just now. */
-function hurtNow({ phase, nodes }: DemoState) {
-  return nodes.find(({ tier, state }) => tier === HURTS[phase] && (state === "dead" || state === "cut-off"));
+/** Returns the node affected by the current phase's fault. */
+function faultyNode({ phase, nodes }: DemoState) {
+  return nodes.find(
+    ({ tier, state }) => tier === FAULT_TIERS[phase] && (state === "dead" || state === "cut-off"),
+  );
 }
 
-function Silence({ phase, silence }: { phase: string; silence: number }) {
+function StaleNotice({ phase, staleMs }: { phase: string; staleMs: number }) {
   if (phase === "over") {
     return (
       <p class="notice quiet" role="status">
-        The demo has ended, and this is how. To see it again: <code>orbweave demo</code>
+        The demo has ended; this is its final state. To run it again: <code>orbweave demo</code>
       </p>
     );
   }
   return (
     <p class="notice" role="alert">
-      <strong>The demo does not answer.</strong> What you see is {span(silence)} old. This page goes on
-      asking. If the demo was started again, open the address that it printed.
+      <strong>The demo is not responding.</strong> The data shown is {formatDuration(staleMs)} old. Retrying.
+      If the demo was restarted, open the URL that it printed.
     </p>
   );
 }
 
-function Words({ title, text }: { title: string; text: string }) {
+function MessagePage({ title, text }: { title: string; text: string }) {
   return (
     <main class="refusal">
       <h1>{title}</h1>
       {text && (
         <p role="alert">
-          {text} The address that opens it is printed by <code>orbweave demo</code>.
+          {text} Use the URL printed by <code>orbweave demo</code>.
         </p>
       )}
     </main>

@@ -1,20 +1,20 @@
-// The last image of a satellite, with what it found on board.
+// The latest satellite image, with the ships detected on board.
 
 import { useEffect, useRef, useState } from "preact/hooks";
 import { request } from "../api";
-import { count } from "../words";
+import { formatCount } from "../format";
 import type { Box, Photo } from "./state";
 
-/** Around a ship, in pixels of the image, so that its frame does not cover it. */
+/** Padding in image pixels, so that a bounding box does not cover its ship. */
 const MARGIN = 7;
-/** Ships that are shown from near, and how much of the sea around them. */
-const NEAR = 3;
-const NEAR_PX = 48;
+/** Number of close-ups, and their size in image pixels. */
+const CLOSE_UPS = 3;
+const CLOSE_UP_PX = 48;
 
 const STEPS: [Photo["state"], string][] = [
-  ["found", "Found on board"],
-  ["waiting", "Waits for a station"],
-  ["arrived", "Alert on the ground"],
+  ["found", "Detected on board"],
+  ["waiting", "Waiting for a station"],
+  ["arrived", "Alert delivered"],
 ];
 
 export function LastPhoto({ photo: last }: { photo: Photo }) {
@@ -24,12 +24,16 @@ export function LastPhoto({ photo: last }: { photo: Photo }) {
   return (
     <section class="photo">
       <h2>
-        {satellite} found {ships === 0 ? "no ship" : count(ships, "ship")}
+        {satellite} found {ships === 0 ? "no ships" : formatCount(ships, "ship")}
       </h2>
       <div class="shots">
         <figure class="whole" style={{ aspectRatio: `${width} / ${height}` }}>
-          <Cut image={image} part={[0, 0, width, height]} />
-          <svg viewBox={`0 0 ${width} ${height}`} role="img" aria-label={`Sea with ${count(ships, "ship")}`}>
+          <Crop image={image} part={[0, 0, width, height]} />
+          <svg
+            viewBox={`0 0 ${width} ${height}`}
+            role="img"
+            aria-label={`Sea with ${formatCount(ships, "ship")}`}
+          >
             {boxes.map(([x, y, w, h]) => (
               <rect
                 key={`${x} ${y}`}
@@ -43,63 +47,65 @@ export function LastPhoto({ photo: last }: { photo: Photo }) {
           </svg>
         </figure>
         <div class="near" aria-hidden="true">
-          {boxes.slice(0, NEAR).map((box) => (
-            <Cut key={box.join()} image={image} part={around(box)} />
+          {boxes.slice(0, CLOSE_UPS).map((box) => (
+            <Crop key={box.join()} image={image} part={closeUpBox(box)} />
           ))}
         </div>
         <ol class="steps">
-          {STEPS.map(([step, says], i) => (
+          {STEPS.map(([step, label], i) => (
             <li
               key={step}
               class={i <= reached ? "reached" : ""}
               aria-current={i === reached ? "step" : undefined}
             >
-              {says}
+              {label}
             </li>
           ))}
         </ol>
       </div>
-      <p class="note">A scene of Landsat 7, whose small clouds pass for ships.</p>
+      <p class="note">A Landsat 7 scene, in which small clouds stand in for ships.</p>
     </section>
   );
 }
 
-function around([x, y, w, h]: Box): Box {
-  return [x + w / 2 - NEAR_PX / 2, y + h / 2 - NEAR_PX / 2, NEAR_PX, NEAR_PX];
+function closeUpBox([x, y, w, h]: Box): Box {
+  return [x + w / 2 - CLOSE_UP_PX / 2, y + h / 2 - CLOSE_UP_PX / 2, CLOSE_UP_PX, CLOSE_UP_PX];
 }
 
-/** A part of the image. It is drawn, since the page may load no images but those of the server itself. */
-function Cut({ image, part }: { image: ImageBitmap | undefined; part: Box }) {
+/**
+ * A crop of the image. Uses a canvas because the content security policy allows only same-origin image URLs.
+ */
+function Crop({ image, part }: { image: ImageBitmap | undefined; part: Box }) {
   const canvas = useRef<HTMLCanvasElement>(null);
   const [x, y, width, height] = part;
   useEffect(() => {
-    const pen = canvas.current?.getContext("2d");
-    if (!pen || !image) return;
-    pen.clearRect(0, 0, width, height);
-    pen.drawImage(image, x, y, width, height, 0, 0, width, height);
+    const ctx = canvas.current?.getContext("2d");
+    if (!ctx || !image) return;
+    ctx.clearRect(0, 0, width, height);
+    ctx.drawImage(image, x, y, width, height, 0, 0, width, height);
   }, [image, x, y, width, height]);
   return <canvas ref={canvas} width={width} height={height} />;
 }
 
-interface Shown {
+interface LoadedPhoto {
   photo: Photo;
-  /** Without it, its boxes still say what was found. */
+  /** Undefined if not loaded; the bounding boxes are still shown. */
   image: ImageBitmap | undefined;
 }
 
-/** The photo with its image; until that is there, the one before. */
-function useImage(last: Photo): Shown {
-  const [shown, setShown] = useState<Shown>({ photo: last, image: undefined });
+/** Loads the photo's image. Returns the previous photo until loading finishes. */
+function useImage(last: Photo): LoadedPhoto {
+  const [shown, setShown] = useState<LoadedPhoto>({ photo: last, image: undefined });
   useEffect(() => {
-    const ending = new AbortController();
-    const show = (image?: ImageBitmap) => ending.signal.aborted || setShown({ photo: last, image });
-    request(`/demo/images/${encodeURIComponent(last.id)}`, { signal: ending.signal })
-      .then((answer) => answer.blob())
+    const controller = new AbortController();
+    const show = (image?: ImageBitmap) => controller.signal.aborted || setShown({ photo: last, image });
+    request(`/demo/images/${encodeURIComponent(last.id)}`, { signal: controller.signal })
+      .then((response) => response.blob())
       .then(createImageBitmap)
       .then(show, () => show());
-    return () => ending.abort();
+    return () => controller.abort();
   }, [last.id]);
   useEffect(() => () => shown.image?.close(), [shown.image]);
-  // What became of it goes on.
+  // Keep the delivery state current.
   return shown.photo.id === last.id ? { ...shown, photo: last } : shown;
 }

@@ -1,4 +1,4 @@
-// What the demo says of itself at `GET /demo/state`.
+// The response of `GET /demo/state`.
 
 export interface DemoState {
   phase: string;
@@ -6,10 +6,10 @@ export interface DemoState {
   detail: string;
   clock: { skyMs: number; speed: number; elapsedMs: number; lengthMs: number };
   nodes: DemoNode[];
-  ways: { onBoard: Way; bentPipe: Way };
-  promises: Promises;
+  ways: { onBoard: PipelineStats; bentPipe: PipelineStats };
+  promises: GuaranteeCounts;
   latest: Photo | null;
-  /** Times are since the start, in real time. */
+  /** Timestamps are real time since the start. */
   log: { atMs: number; text: string }[];
   actions: Action[];
 }
@@ -21,8 +21,8 @@ export interface DemoNode {
   state: "starting" | "up" | "dead" | "cut-off";
 }
 
-/** How images become alerts. Waiting is told in the time of the sky, work in that of the machine. */
-export interface Way {
+/** Statistics of one image-to-alert pipeline. Wait times are simulated time; work times are real time. */
+export interface PipelineStats {
   images: number;
   alerts: number;
   waiting: number;
@@ -33,7 +33,7 @@ export interface Way {
   bytes: number;
 }
 
-export interface Promises {
+export interface GuaranteeCounts {
   alertsLost: number;
   unverifiedRun: number;
   healthyRestarted: number;
@@ -41,7 +41,7 @@ export interface Promises {
   forgeriesOffered: number;
 }
 
-/** Ships are boxes: left, top, width and height in pixels. */
+/** A ship's bounding box: left, top, width and height in pixels. */
 export type Box = [number, number, number, number];
 
 export interface Photo {

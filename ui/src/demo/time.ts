@@ -1,21 +1,21 @@
-// The sky of the demo turns faster than the clocks of its nodes go. Here are both times, and the way between.
+// Converts node time to the demo's faster simulated time.
 
 import type { Sky } from "../types";
 
-/** A moment in both times, and how fast the sky turns from there. */
-export interface SkyClock {
+/** One instant on both clocks, and the speed of simulated time. */
+export interface SimClock {
   nodeMs: number;
   skyMs: number;
   speed: number;
 }
 
-export function skyTime(clock: SkyClock, nodeMs: number): number {
+export function simTime(clock: SimClock, nodeMs: number): number {
   return clock.skyMs + clock.speed * (nodeMs - clock.nodeMs);
 }
 
-/** Nodes tell of their sky in their own time. In the sky's, satellites need as long as real ones do. */
-export function inSkyTime(sky: Sky, clock: SkyClock): Sky {
-  const at = (nodeMs: number) => skyTime(clock, nodeMs);
+/** Converts orbits and passes from node time to simulated time, in which orbital periods are realistic. */
+export function toSimTime(sky: Sky, clock: SimClock): Sky {
+  const at = (nodeMs: number) => simTime(clock, nodeMs);
   return {
     ...sky,
     atMs: at(sky.atMs),

@@ -1,4 +1,4 @@
-// What changes something: only on a page that was opened with `orbweave ui --may-change`.
+// Controls that modify the mesh. Shown only with `orbweave ui --may-change`.
 
 import { useEffect, useState } from "preact/hooks";
 import { get, post } from "../api";
@@ -7,22 +7,22 @@ import { Command } from "./command";
 const HOUR_MS = 3_600_000;
 const CALL_MS = 10_000;
 
-/** Makes a ticket with which one node may join. */
+/** Creates a single-use join ticket. */
 export function AddNode() {
-  const [made, setMade] = useState<{ ticket?: string; error?: string }>({});
-  const make = () =>
-    post<{ ticket: string }>("/v1/tickets", { uses: 1, ttlMs: HOUR_MS }).then(setMade, (error) =>
-      setMade({ error: error.message }),
+  const [created, setCreated] = useState<{ ticket?: string; error?: string }>({});
+  const create = () =>
+    post<{ ticket: string }>("/v1/tickets", { uses: 1, ttlMs: HOUR_MS }).then(setCreated, (error) =>
+      setCreated({ error: error.message }),
     );
   return (
     <div class="change">
-      <button type="button" class="act" onClick={make}>
+      <button type="button" class="act" onClick={create}>
         Add a node
       </button>
-      {made.error && <p role="alert">{made.error}</p>}
-      {made.ticket && (
+      {created.error && <p role="alert">{created.error}</p>}
+      {created.ticket && (
         <p>
-          On the other machine, within an hour: <Command text={`orbweave join ${made.ticket} -d`} />
+          Run on the new machine within an hour: <Command text={`orbweave join ${created.ticket} -d`} />
         </p>
       )}
     </div>
@@ -34,22 +34,22 @@ export function Call({ workload }: { workload: string }) {
   const [functions, setFunctions] = useState<string[]>([]);
   const [result, setResult] = useState<{ text: string; isError: boolean }>();
   useEffect(() => {
-    const ending = new AbortController();
-    // Known where a replica runs on the node that answers; elsewhere the name is to be typed.
-    get<{ functions: string[] }>(`/v1/workloads/${workload}`, ending.signal).then(
+    const controller = new AbortController();
+    // Functions are listed only if a replica runs on the local node; otherwise the user types the name.
+    get<{ functions: string[] }>(`/v1/workloads/${workload}`, controller.signal).then(
       (all) => setFunctions(all.functions),
       () => setFunctions([]),
     );
-    return () => ending.abort();
+    return () => controller.abort();
   }, [workload]);
 
   const call = (event: SubmitEvent) => {
     event.preventDefault();
-    const given = new FormData(event.currentTarget as HTMLFormElement);
-    const [name, args] = [given.get("function"), given.get("args")];
-    const asked = { workload, function: name, args, deadlineMs: CALL_MS };
-    post<{ result: string }>("/v1/calls", asked).then(
-      (answer) => setResult({ text: answer.result || "done", isError: false }),
+    const form = new FormData(event.currentTarget as HTMLFormElement);
+    const [name, args] = [form.get("function"), form.get("args")];
+    const body = { workload, function: name, args, deadlineMs: CALL_MS };
+    post<{ result: string }>("/v1/calls", body).then(
+      (response) => setResult({ text: response.result || "done", isError: false }),
       (error) => setResult({ text: error.message, isError: true }),
     );
   };

@@ -1,6 +1,6 @@
 import { useState } from "preact/hooks";
 
-/** A command to be typed elsewhere, which a click copies. */
+/** A shell command that is copied on click. */
 export function Command({ text }: { text: string }) {
   const [isCopied, setCopied] = useState(false);
   const copy = async () => {

@@ -1,63 +1,63 @@
 import { useState } from "preact/hooks";
-import { happened, isNews } from "../happened";
-import type { Picture } from "../picture";
-import { Mark } from "../shape";
+import { isStateChange, recentEvents } from "../event-filter";
+import { formatAge, formatTimestamp } from "../format";
+import type { MeshState } from "../mesh-state";
+import { StatusIcon } from "../shape";
 import type { MeshEvent } from "../types";
-import { ago, moment } from "../words";
 
-/** Events that are shown at once. */
-const SHOWN = 30;
+/** Maximum number of events shown. */
+const SHOWN_MAX = 30;
 
-export function Happened({ picture, clock }: { picture: Picture; clock: number }) {
-  const [everything, setEverything] = useState(false);
+export function EventSection({ mesh, clock }: { mesh: MeshState; clock: number }) {
+  const [showAll, setShowAll] = useState(false);
   return (
     <section>
       <h2>
-        What happened
+        Events
         <label class="option">
-          <input type="checkbox" checked={everything} onChange={() => setEverything(!everything)} /> each step
+          <input type="checkbox" checked={showAll} onChange={() => setShowAll(!showAll)} /> show all
         </label>
       </h2>
-      <Events picture={picture} events={picture.events} everything={everything} clock={clock} />
+      <Events mesh={mesh} events={mesh.events} showAll={showAll} clock={clock} />
     </section>
   );
 }
 
-/** The last thing that happened, in a sentence. */
-export function Last({ picture, clock }: { picture: Picture; clock: number }) {
-  const last = happened(picture.events, false, SHOWN).find(isNews);
+/** The latest significant event, as a sentence. */
+export function LatestEvent({ mesh, clock }: { mesh: MeshState; clock: number }) {
+  const last = recentEvents(mesh.events, false, SHOWN_MAX).find(isStateChange);
   if (!last) return null;
-  const when = ago(picture.now(clock) - last.event.atMs);
+  const when = formatAge(mesh.now(clock) - last.event.atMs);
   return (
     <span class="last">
-      {when.charAt(0).toUpperCase() + when.slice(1)}: {picture.named(last.event.text)}.
+      {when.charAt(0).toUpperCase() + when.slice(1)}: {mesh.withNodeNames(last.event.text)}.
     </span>
   );
 }
 
 interface Props {
-  picture: Picture;
+  mesh: MeshState;
   events: MeshEvent[];
-  everything: boolean;
+  showAll: boolean;
   clock: number;
 }
 
-export function Events({ picture, events, everything, clock }: Props) {
-  const now = picture.now(clock);
-  const told = happened(events, everything, SHOWN);
-  if (told.length === 0) return <p class="empty">Nothing yet.</p>;
+export function Events({ mesh, events, showAll, clock }: Props) {
+  const now = mesh.now(clock);
+  const entries = recentEvents(events, showAll, SHOWN_MAX);
+  if (entries.length === 0) return <p class="empty">No events yet.</p>;
   return (
     <ol class="events">
-      {told.map(({ event, shape, times }) => (
+      {entries.map(({ event, shape, times }) => (
         <li key={`${event.atMs} ${event.node} ${event.text}`}>
-          <Mark shape={shape} />
+          <StatusIcon shape={shape} />
           <div>
-            {picture.named(event.text)}
+            {mesh.withNodeNames(event.text)}
             {times > 1 && <small> {times} times</small>}
-            {event.cause && <p>{picture.named(event.cause)}</p>}
+            {event.cause && <p>{mesh.withNodeNames(event.cause)}</p>}
           </div>
-          <small>{picture.nodeName(event.node)}</small>
-          <time title={moment(event.atMs)}>{ago(now - event.atMs)}</time>
+          <small>{mesh.nodeName(event.node)}</small>
+          <time title={formatTimestamp(event.atMs)}>{formatAge(now - event.atMs)}</time>
         </li>
       ))}
     </ol>

@@ -1,43 +1,43 @@
 import { useEffect, useRef, useState } from "preact/hooks";
+import { formatTimeOfDay } from "../format";
 import type { Connection } from "../live";
-import type { Picture } from "../picture";
-import { go } from "../place";
+import type { MeshState } from "../mesh-state";
+import { navigate } from "../router";
 import { search } from "../search";
 import type { JobView } from "../types";
-import { timeOfDay } from "../words";
 
 interface Props {
-  picture: Picture;
+  mesh: MeshState;
   connection: Connection;
   clock: number;
   jobs: JobView[];
 }
 
-export function Header({ picture, connection, clock, jobs }: Props) {
-  const { status } = picture;
+export function Header({ mesh, connection, clock, jobs }: Props) {
+  const { status } = mesh;
   return (
     <header class="top">
       <a class="brand" href="#/" aria-label="Overview">
         <img src="/icon.svg" alt="" width="26" height="26" />
         <span>
           {status?.meshName}
-          <small>as {status?.name} sees it</small>
+          <small>as seen from {status?.name}</small>
         </span>
       </a>
-      <Search picture={picture} jobs={jobs} />
+      <Search mesh={mesh} jobs={jobs} />
       <p class="clock">
         <span class={`pulse ${connection.state}`}>{connection.state === "live" ? "live" : "not live"}</span>
-        <time>{timeOfDay(picture.now(clock))} UTC</time>
+        <time>{formatTimeOfDay(mesh.now(clock))} UTC</time>
       </p>
     </header>
   );
 }
 
-function Search({ picture, jobs }: { picture: Picture; jobs: JobView[] }) {
+function Search({ mesh, jobs }: { mesh: MeshState; jobs: JobView[] }) {
   const [text, setText] = useState("");
-  const [at, setAt] = useState(0);
+  const [activeIndex, setActiveIndex] = useState(0);
   const input = useRef<HTMLInputElement>(null);
-  const found = text ? search(picture, jobs, text) : [];
+  const results = text ? search(mesh, jobs, text) : [];
 
   useEffect(() => {
     const slash = (event: KeyboardEvent) => {
@@ -50,21 +50,21 @@ function Search({ picture, jobs }: { picture: Picture; jobs: JobView[] }) {
     return () => document.removeEventListener("keydown", slash);
   }, []);
 
-  const leave = () => {
+  const clear = () => {
     setText("");
-    setAt(0);
+    setActiveIndex(0);
   };
-  const open = (place: string) => {
-    go(place);
-    leave();
+  const open = (href: string) => {
+    navigate(href);
+    clear();
     input.current?.blur();
   };
   const key = (event: KeyboardEvent) => {
-    const chosen = found[at];
-    if (event.key === "Escape") leave();
-    else if (event.key === "ArrowDown") setAt(Math.min(at + 1, found.length - 1));
-    else if (event.key === "ArrowUp") setAt(Math.max(at - 1, 0));
-    else if (event.key === "Enter" && chosen) open(chosen.place);
+    const selected = results[activeIndex];
+    if (event.key === "Escape") clear();
+    else if (event.key === "ArrowDown") setActiveIndex(Math.min(activeIndex + 1, results.length - 1));
+    else if (event.key === "ArrowUp") setActiveIndex(Math.max(activeIndex - 1, 0));
+    else if (event.key === "Enter" && selected) open(selected.href);
     else return;
     event.preventDefault();
   };
@@ -77,35 +77,35 @@ function Search({ picture, jobs }: { picture: Picture; jobs: JobView[] }) {
         placeholder="Search nodes, workloads, jobs, events"
         aria-label="Search"
         role="combobox"
-        aria-expanded={found.length > 0}
+        aria-expanded={results.length > 0}
         aria-controls="found"
-        aria-activedescendant={found.length > 0 ? `found-${at}` : undefined}
+        aria-activedescendant={results.length > 0 ? `found-${activeIndex}` : undefined}
         inputMode="search"
         autocomplete="off"
         spellcheck={false}
         value={text}
         onInput={(event) => {
           setText(event.currentTarget.value);
-          setAt(0);
+          setActiveIndex(0);
         }}
         onKeyDown={key}
       />
       {text && (
-        <div id="found" role="listbox" aria-label="Found">
-          {found.length === 0 && <p>Nothing on this page fits “{text}”.</p>}
-          {found.map((one, i) => (
+        <div id="found" role="listbox" aria-label="Search results">
+          {results.length === 0 && <p>No results for “{text}”.</p>}
+          {results.map((result, i) => (
             <a
-              key={`${one.kind} ${one.title} ${i}`}
+              key={`${result.kind} ${result.title} ${i}`}
               id={`found-${i}`}
               role="option"
-              aria-selected={i === at}
+              aria-selected={i === activeIndex}
               tabIndex={-1}
-              href={`#${one.place}`}
-              onClick={leave}
+              href={`#${result.href}`}
+              onClick={clear}
             >
-              <small>{one.kind}</small>
-              <b>{one.title}</b>
-              <span>{one.text}</span>
+              <small>{result.kind}</small>
+              <b>{result.title}</b>
+              <span>{result.text}</span>
             </a>
           ))}
         </div>

@@ -1,9 +1,9 @@
-import { Mark, type Shape } from "../shape";
+import { formatAge, formatCount, formatDuration } from "../format";
+import { type Shape, StatusIcon } from "../shape";
 import type { JobView } from "../types";
-import { ago, count, span } from "../words";
 import { Command } from "./command";
 
-const SHOWN = 8;
+const SHOWN_MAX = 8;
 const SHAPES: Record<JobView["state"], Shape> = {
   running: "busy",
   succeeded: "well",
@@ -19,14 +19,14 @@ export function Jobs({ jobs, clock }: { jobs: JobView[]; clock: number }) {
     <section>
       <h2>Jobs</h2>
       <ul class="rows">
-        {newest.slice(0, SHOWN).map((job) => (
+        {newest.slice(0, SHOWN_MAX).map((job) => (
           <li key={`${job.name} ${job.createdMs}`}>
             <a href={`#/jobs/${job.name}`} data-job={job.name}>
               <b>
-                <Mark shape={SHAPES[job.state]} /> {job.name}
+                <StatusIcon shape={SHAPES[job.state]} /> {job.name}
               </b>
               <span class="state">
-                {job.state}, {ago(clock - job.createdMs)}
+                {job.state}, {formatAge(clock - job.createdMs)}
               </span>
               <span class="amount">
                 {job.tasksOver} of {job.tasks.toLocaleString("en")}
@@ -35,7 +35,7 @@ export function Jobs({ jobs, clock }: { jobs: JobView[]; clock: number }) {
           </li>
         ))}
       </ul>
-      {jobs.length > SHOWN && <p class="more">and {jobs.length - SHOWN} more: search for their names</p>}
+      {jobs.length > SHOWN_MAX && <p class="more">and {jobs.length - SHOWN_MAX} more: search by name</p>}
     </section>
   );
 }
@@ -48,7 +48,7 @@ export function JobPage({ job, name, clock }: { job: JobView | undefined; name: 
           Overview
         </a>
         <h2>{name}</h2>
-        <p class="empty">No node tells of a job of this name.</p>
+        <p class="empty">No job with this name was found.</p>
       </article>
     );
   }
@@ -59,26 +59,26 @@ export function JobPage({ job, name, clock }: { job: JobView | undefined; name: 
         Overview
       </a>
       <h2>
-        <Mark shape={SHAPES[job.state]} /> {job.name}
+        <StatusIcon shape={SHAPES[job.state]} /> {job.name}
       </h2>
       <p class="detail">
-        Job, {job.state}. {job.tasksOver} of {count(job.tasks, "task")} are over
+        Job, {job.state}. {job.tasksOver} of {formatCount(job.tasks, "task")} finished
         {job.tasksFailed > 0 && `, ${job.tasksFailed} failed`}.
       </p>
-      <progress max={job.tasks} value={job.tasksOver} aria-label="Tasks that are over" />
+      <progress max={job.tasks} value={job.tasksOver} aria-label="Finished tasks" />
       {job.note && <p>{job.note}</p>}
       <dl>
-        <dt>Handed in</dt>
-        <dd>{ago(clock - job.createdMs)}</dd>
+        <dt>Submitted</dt>
+        <dd>{formatAge(clock - job.createdMs)}</dd>
         {job.state === "running" && (
           <>
             <dt>Time left</dt>
-            <dd>{span(left)}</dd>
+            <dd>{formatDuration(left)}</dd>
           </>
         )}
       </dl>
       <p>
-        Its outputs: <Command text={`orbweave job logs ${job.name}`} />
+        To see its output: <Command text={`orbweave job logs ${job.name}`} />
       </p>
     </article>
   );

@@ -1,39 +1,39 @@
-import type { Picture } from "../picture";
-import { Mark, nodeShape, type Shape } from "../shape";
-import { quality, scene } from "../stage/scene";
+import { quality, scene } from "../canvas/scene";
+import type { MeshState } from "../mesh-state";
+import { nodeShape, type Shape, StatusIcon } from "../shape";
 import type { Sky } from "../types";
 
-const SAYS: Record<Shape, string> = {
+const LABELS: Record<Shape, string> = {
   well: "alive",
-  busy: "did not answer just now",
-  away: "out of reach as planned",
+  busy: "suspected down",
+  away: "between contacts",
   warning: "overdue",
   error: "down",
 };
 
-/** What the signs in the picture mean: those that are in it. */
-export function Legend({ picture, sky, clock }: { picture: Picture; sky: Sky | undefined; clock: number }) {
-  const shapes = new Set([...picture.nodes.values()].map(nodeShape));
-  const { mode, contacts, ways } = scene(picture, sky, clock);
-  const slow = [...picture.links.values()].some(({ rttUs }) => quality(rttUs) === "slow");
+/** The legend for the symbols currently on the canvas. */
+export function Legend({ mesh, sky, clock }: { mesh: MeshState; sky: Sky | undefined; clock: number }) {
+  const shapes = new Set([...mesh.nodes.values()].map(nodeShape));
+  const { mode, contacts, links } = scene(mesh, sky, clock);
+  const slow = [...mesh.links.values()].some(({ rttUs }) => quality(rttUs) === "slow");
   return (
     <p class="legend">
-      {(Object.keys(SAYS) as Shape[])
+      {(Object.keys(LABELS) as Shape[])
         .filter((shape) => shapes.has(shape))
         .map((shape) => (
           <span key={shape}>
-            <Mark shape={shape} /> {mode === "graph" && shape === "well" ? "replica" : SAYS[shape]}
+            <StatusIcon shape={shape} /> {mode === "graph" && shape === "well" ? "replica" : LABELS[shape]}
           </span>
         ))}
       {contacts.length > 0 && (
         <span>
-          <i class="line contact" /> in reach
+          <i class="line contact" /> in contact
         </span>
       )}
       <span>
         <i class="line good" /> link
       </span>
-      {ways.some((way) => way.quality === "relayed") && (
+      {links.some((link) => link.quality === "relayed") && (
         <span>
           <i class="line relayed" /> relayed
         </span>
@@ -43,7 +43,7 @@ export function Legend({ picture, sky, clock }: { picture: Picture; sky: Sky | u
           <i class="line slow" /> over 120 ms
         </span>
       )}
-      {mode === "globe" && <span class="hint">drag to turn</span>}
+      {mode === "globe" && <span class="hint">drag to rotate</span>}
     </p>
   );
 }

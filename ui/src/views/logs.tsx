@@ -1,27 +1,27 @@
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
-import { Refused, request } from "../api";
+import { ApiError, request } from "../api";
+import { formatTimeOfDay, formatTimestamp } from "../format";
 import { lines } from "../live";
-import type { Picture } from "../picture";
+import type { MeshState } from "../mesh-state";
 import type { LogEntry } from "../types";
-import { moment, timeOfDay } from "../words";
 
-/** Lines that are kept. */
+/** Number of log lines to retain. */
 const LINES_MAX = 500;
 
-/** What a workload writes, wherever it runs, as it comes. */
-export function Logs({ workload, picture }: { workload: string; picture: Picture }) {
+/** A workload's live log from all nodes. */
+export function Logs({ workload, mesh }: { workload: string; mesh: MeshState }) {
   const [shown, setShown] = useState<LogEntry[]>([]);
   const [error, setError] = useState("");
   const box = useRef<HTMLOListElement>(null);
   const isAtEnd = useRef(true);
 
   useEffect(() => {
-    const ending = new AbortController();
-    follow(workload, ending.signal, setShown).catch((error) => {
-      // Another page is shown, or the node is gone, which is told at the top.
-      if (error instanceof Refused) setError(error.message);
+    const controller = new AbortController();
+    follow(workload, controller.signal, setShown).catch((error) => {
+      // Ignore other errors: the user navigated away, or the banner already reports the lost connection.
+      if (error instanceof ApiError) setError(error.message);
     });
-    return () => ending.abort();
+    return () => controller.abort();
   }, [workload]);
   useLayoutEffect(() => {
     if (box.current && isAtEnd.current) box.current.scrollTop = box.current.scrollHeight;
@@ -35,14 +35,14 @@ export function Logs({ workload, picture }: { workload: string; picture: Picture
     <>
       <h3>Log</h3>
       {shown.length === 0 ? (
-        <p class="empty">{error || "It has written nothing."}</p>
+        <p class="empty">{error || "No log output."}</p>
       ) : (
-        // biome-ignore lint/a11y/noNoninteractiveTabindex: what scrolls must be reached by keyboard
+        // biome-ignore lint/a11y/noNoninteractiveTabindex: a scrollable region must be focusable
         <ol class="log" ref={box} onScroll={scrolled} tabIndex={0} aria-label={`Log of ${workload}`}>
           {shown.map((line, i) => (
             <li key={`${line.atMs} ${i}`} class={line.stream}>
-              <time title={`${moment(line.atMs)} on ${picture.nodeName(line.node)}`}>
-                {timeOfDay(line.atMs)}
+              <time title={`${formatTimestamp(line.atMs)} on ${mesh.nodeName(line.node)}`}>
+                {formatTimeOfDay(line.atMs)}
               </time>
               <span>{line.text}</span>
             </li>
@@ -60,16 +60,16 @@ async function follow(
 ): Promise<void> {
   const path = `/v1/logs?workload=${workload}&everywhere=true&follow=true&last=${LINES_MAX}`;
   const all: LogEntry[] = [];
-  let isDue = false;
+  let isScheduled = false;
   for await (const line of lines<Partial<LogEntry>>(await request(path, { signal }))) {
-    // A node that was not reached, or lines that came too fast: the command line tells of these.
+    // Skip notices about unreachable nodes and dropped lines; the command line shows them.
     if (line.text === undefined) continue;
     all.push(line as LogEntry);
     if (all.length > LINES_MAX) all.splice(0, all.length - LINES_MAX);
-    if (isDue) continue;
-    isDue = true;
+    if (isScheduled) continue;
+    isScheduled = true;
     setTimeout(() => {
-      isDue = false;
+      isScheduled = false;
       if (!signal.aborted) show([...all]);
     }, 100);
   }

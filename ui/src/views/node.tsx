@@ -1,53 +1,53 @@
+import { formatAge, formatBytes, formatCores, formatCount, formatCountdown, shortId } from "../format";
+import type { MeshState } from "../mesh-state";
 import { natText, pathText } from "../paths";
-import type { Picture } from "../picture";
-import { instanceShape, Mark, nodeShape } from "../shape";
+import { instanceShape, nodeShape, StatusIcon } from "../shape";
 import { nextPasses, openPasses } from "../sky";
 import type { Resources, Sky } from "../types";
-import { ago, bytes, cores, count, countdown, short } from "../words";
 import { Command } from "./command";
 import { Events } from "./events";
-import { said } from "./nodes";
+import { describeNode } from "./nodes";
 
 const PATHS_SHOWN = 40;
 
 interface Props {
-  picture: Picture;
+  mesh: MeshState;
   sky: Sky | undefined;
   id: string;
   clock: number;
 }
 
-export function NodePage({ picture, sky, id, clock }: Props) {
-  const node = picture.nodes.get(id);
+export function NodePage({ mesh, sky, id, clock }: Props) {
+  const node = mesh.nodes.get(id);
   if (!node) {
     return (
       <article>
         <a class="back" href="#/">
           Overview
         </a>
-        <h2>{short(id)}</h2>
-        <p class="empty">This node is not known any more.</p>
+        <h2>{shortId(id)}</h2>
+        <p class="empty">This node was not found.</p>
       </article>
     );
   }
-  const now = picture.now(clock);
-  const instances = [...picture.instances.values()].filter((instance) => instance.node === id);
-  const events = picture.events.filter((event) => event.node === id || event.about === id);
-  const known = sky ? picture.passes(sky).filter((pass) => pass.node === id || pass.station === id) : [];
+  const now = mesh.now(clock);
+  const instances = [...mesh.instances.values()].filter((instance) => instance.node === id);
+  const events = mesh.events.filter((event) => event.node === id || event.about === id);
+  const known = sky ? mesh.passes(sky).filter((pass) => pass.node === id || pass.station === id) : [];
   const passes = [...openPasses(known, now), ...nextPasses(known, now)];
   const labels = Object.entries(node.labels);
-  const path = picture.paths.get(id);
-  const network = node.self ? picture.network : undefined;
+  const path = mesh.paths.get(id);
+  const network = node.self ? mesh.network : undefined;
   return (
     <article data-shown-node={id}>
       <a class="back" href="#/">
         Overview
       </a>
       <h2>
-        <Mark shape={nodeShape(node)} says={node.state} /> {node.name}
+        <StatusIcon shape={nodeShape(node)} label={node.state} /> {node.name}
       </h2>
-      <p class="detail">{said(node, picture, clock)}</p>
-      <Room capacity={node.capacity} free={node.free} />
+      <p class="detail">{describeNode(node, mesh, clock)}</p>
+      <Capacity capacity={node.capacity} free={node.free} />
       <dl>
         <dt>Zone</dt>
         <dd>{node.zone}</dd>
@@ -72,40 +72,40 @@ export function NodePage({ picture, sky, id, clock }: Props) {
             <dt>Relay</dt>
             <dd>
               {network.relayBytesPerSecond
-                ? `up to ${bytes(network.relayBytesPerSecond)}/s for each peer`
+                ? `up to ${formatBytes(network.relayBytesPerSecond)}/s for each peer`
                 : "off"}
             </dd>
           </>
         )}
         <dt>Id</dt>
         <dd>
-          <code>{short(id)}</code>
+          <code>{shortId(id)}</code>
         </dd>
       </dl>
-      {network && <Paths picture={picture} />}
+      {network && <Paths mesh={mesh} />}
       {passes[0] && (
         <>
           <h3>Passes</h3>
           <ul class="plain">
             {passes.slice(0, 5).map((pass) => (
               <li key={`${pass.node} ${pass.station} ${pass.endsMs}`}>
-                {picture.nodeName(pass.node)}
-                {pass.station && ` over ${picture.nodeName(pass.station)}`}
+                {mesh.nodeName(pass.node)}
+                {pass.station && ` over ${mesh.nodeName(pass.station)}`}
                 {pass.beginsMs <= now
-                  ? `: in reach, ${countdown(pass.endsMs - now)} left`
-                  : ` in ${countdown(pass.beginsMs - now)}`}
+                  ? `: in contact, ${formatCountdown(pass.endsMs - now)} left`
+                  : ` in ${formatCountdown(pass.beginsMs - now)}`}
               </li>
             ))}
           </ul>
         </>
       )}
-      <h3>{count(instances.length, "replica")}</h3>
+      <h3>{formatCount(instances.length, "replica")}</h3>
       <ul class="rows">
         {instances.map((instance) => (
           <li key={`${instance.workload} ${instance.slot}`}>
             <a href={`#/workloads/${instance.workload}`}>
               <b>
-                <Mark shape={instanceShape(instance)} /> {instance.workload}/{instance.slot}
+                <StatusIcon shape={instanceShape(instance)} /> {instance.workload}/{instance.slot}
               </b>
               <span class="state">{instance.phase.toLowerCase()}</span>
             </a>
@@ -114,23 +114,23 @@ export function NodePage({ picture, sky, id, clock }: Props) {
       </ul>
       {node.service === "open" ? (
         <p>
-          To empty it without a gap: <Command text={`orbweave drain ${node.name} --wait`} />
+          To move its work away without downtime: <Command text={`orbweave drain ${node.name} --wait`} />
         </p>
       ) : (
         <p>
-          It takes nothing new since {ago(now - node.serviceSinceMs)}. To take it back:{" "}
+          It stopped accepting new work {formatAge(now - node.serviceSinceMs)}. To undo this:{" "}
           <Command text={`orbweave uncordon ${node.name}`} />
         </p>
       )}
-      <h3>What happened</h3>
-      <Events picture={picture} events={events} everything clock={clock} />
+      <h3>Events</h3>
+      <Events mesh={mesh} events={events} showAll clock={clock} />
     </article>
   );
 }
 
 /** The paths of this node's links, the indirect ones first. */
-function Paths({ picture }: { picture: Picture }) {
-  const paths = [...picture.paths.values()].sort(
+function Paths({ mesh }: { mesh: MeshState }) {
+  const paths = [...mesh.paths.values()].sort(
     (a, b) => Number(a.kind === "direct") - Number(b.kind === "direct") || a.name.localeCompare(b.name),
   );
   if (paths.length === 0) return null;
@@ -149,21 +149,21 @@ function Paths({ picture }: { picture: Picture }) {
   );
 }
 
-/** What a node offers, and how much of it is taken. */
-function Room({ capacity, free }: { capacity: Resources; free: Resources }) {
+/** A node's capacity and allocated resources. */
+function Capacity({ capacity, free }: { capacity: Resources; free: Resources }) {
   const rows: [string, number, number, (amount: number) => string][] = [
-    ["Processor", capacity.cpuMilli, free.cpuMilli, cores],
-    ["Memory", capacity.memoryBytes, free.memoryBytes, bytes],
+    ["CPU", capacity.cpuMilli, free.cpuMilli, formatCores],
+    ["Memory", capacity.memoryBytes, free.memoryBytes, formatBytes],
     ["Replicas", capacity.instances, free.instances, String],
   ];
   return (
     <dl class="room">
-      {rows.map(([name, all, left, words]) => (
+      {rows.map(([name, all, left, format]) => (
         <div key={name}>
           <dt>{name}</dt>
           <dd>
-            <meter min={0} max={all} value={Math.max(0, all - left)} aria-label={`${name} taken`} />
-            {words(Math.max(0, all - left))} of {words(all)}
+            <meter min={0} max={all} value={Math.max(0, all - left)} aria-label={`${name} allocated`} />
+            {format(Math.max(0, all - left))} of {format(all)}
           </dd>
         </div>
       ))}

@@ -1,107 +1,109 @@
 import { Fragment } from "preact";
+import { formatCount, formatDuration, formatRoundTrip } from "../format";
+import type { MeshState, Received } from "../mesh-state";
 import { pathSummary } from "../paths";
-import type { Picture, Told } from "../picture";
-import { Mark, nodeShape } from "../shape";
+import { nodeShape, StatusIcon } from "../shape";
 import type { NodeView, ZoneView } from "../types";
-import { count, roundTrip, span } from "../words";
 import { AddNode } from "./change";
 import { Command } from "./command";
 
-/** Nodes of a zone that are listed: a large fleet is searched, not read. */
-const SHOWN = 40;
-/** Other zones are asked every few seconds; what is older is told with its age. */
+/** Maximum number of nodes listed per zone. Search finds the rest. */
+const SHOWN_MAX = 40;
+/** Age from which a remote zone's data is labelled as old. Zones are polled every few seconds. */
 const OLD_MS = 15_000;
 
-export function Nodes({ picture, clock }: { picture: Picture; clock: number }) {
-  const zones = picture.byZone();
-  const isAlone = picture.nodes.size === 1;
+export function Nodes({ mesh, clock }: { mesh: MeshState; clock: number }) {
+  const zones = mesh.byZone();
+  const isAlone = mesh.nodes.size === 1;
   return (
     <section>
       <h2>Nodes</h2>
       {zones.map(({ zone, nodes }) => (
         <Fragment key={zone.name}>
-          {zones.length > 1 && <ZoneTitle zone={zone} picture={picture} clock={clock} />}
-          <Rows nodes={nodes} picture={picture} clock={clock} />
+          {zones.length > 1 && <ZoneTitle zone={zone} mesh={mesh} clock={clock} />}
+          <Rows nodes={nodes} mesh={mesh} clock={clock} />
         </Fragment>
       ))}
-      {picture.mayChange && <AddNode />}
-      {isAlone && !picture.mayChange && (
+      {mesh.mayChange && <AddNode />}
+      {isAlone && !mesh.mayChange && (
         <p class="empty">
-          To add a node, make a ticket: <Command text="orbweave ticket create" />
+          To add a node, create a ticket: <Command text="orbweave ticket create" />
         </p>
       )}
     </section>
   );
 }
 
-function ZoneTitle({ zone, picture, clock }: { zone: ZoneView; picture: Picture; clock: number }) {
-  const told = picture.beyond.get(zone.name);
-  const age = told ? picture.now(clock) - told.atMs : 0;
+function ZoneTitle({ zone, mesh, clock }: { zone: ZoneView; mesh: MeshState; clock: number }) {
+  const report = mesh.remoteZones.get(zone.name);
+  const age = report ? mesh.now(clock) - report.atMs : 0;
   return (
     <h3 data-zone={zone.name} data-state={zone.state}>
       {zone.state !== "Alive" && (
-        <Mark shape={zone.state === "Lost" ? "error" : "warning"} says={zone.state} />
+        <StatusIcon shape={zone.state === "Lost" ? "error" : "warning"} label={zone.state} />
       )}{" "}
       {zone.name}
       <small>
         {zone.state !== "Alive" && ` ${zone.state.toLowerCase()}`}
-        {!zone.own && !told && ` ${count(zone.members, "node")}, ${count(zone.running, "replica")}`}
-        {age > OLD_MS && ` as it was ${span(age)} ago`}
+        {!zone.own &&
+          !report &&
+          ` ${formatCount(zone.members, "node")}, ${formatCount(zone.running, "replica")}`}
+        {age > OLD_MS && ` as of ${formatDuration(age)} ago`}
       </small>
     </h3>
   );
 }
 
-function Rows({ nodes, picture, clock }: { nodes: Told<NodeView>[]; picture: Picture; clock: number }) {
+function Rows({ nodes, mesh, clock }: { nodes: Received<NodeView>[]; mesh: MeshState; clock: number }) {
   const running = new Map<string, number>();
-  for (const { node, phase } of picture.instances.values()) {
+  for (const { node, phase } of mesh.instances.values()) {
     if (node && phase === "Running") running.set(node, (running.get(node) ?? 0) + 1);
   }
-  // Those that want to be looked at come first.
-  const trouble = ({ state }: NodeView) => Number(["Down", "Overdue", "Suspect"].includes(state));
+  // List unhealthy nodes first.
+  const isUnhealthy = ({ state }: NodeView) => Number(["Down", "Overdue", "Suspect"].includes(state));
   const sorted = [...nodes].sort(
-    (a, b) => trouble(b) - trouble(a) || a.name.localeCompare(b.name, "en", { numeric: true }),
+    (a, b) => isUnhealthy(b) - isUnhealthy(a) || a.name.localeCompare(b.name, "en", { numeric: true }),
   );
   if (nodes.length === 0) return null;
   return (
     <>
       <ul class="rows">
-        {sorted.slice(0, SHOWN).map((node) => (
+        {sorted.slice(0, SHOWN_MAX).map((node) => (
           <li key={node.id}>
             <a href={`#/nodes/${node.id}`} data-node={node.id} data-state={node.state}>
               <b>
-                <Mark shape={nodeShape(node)} /> {node.name}
+                <StatusIcon shape={nodeShape(node)} /> {node.name}
               </b>
-              <span class="state">{said(node, picture, clock)}</span>
-              <span class="amount">{count(running.get(node.id) ?? 0, "replica")}</span>
+              <span class="state">{describeNode(node, mesh, clock)}</span>
+              <span class="amount">{formatCount(running.get(node.id) ?? 0, "replica")}</span>
             </a>
           </li>
         ))}
       </ul>
-      {nodes.length > SHOWN && <p class="more">and {nodes.length - SHOWN} more: search for their names</p>}
+      {nodes.length > SHOWN_MAX && <p class="more">and {nodes.length - SHOWN_MAX} more: search by name</p>}
     </>
   );
 }
 
-/** How a node is, in a few words. */
-export function said(node: Told<NodeView>, picture: Picture, clock: number): string {
-  const silence = node.lastHeardMs === undefined ? undefined : clock - node.toldAt + node.lastHeardMs;
-  const since = silence === undefined ? "" : `, not heard for ${span(silence)}`;
-  const service = node.service === "open" ? "" : ", takes nothing new";
-  const path = picture.paths.get(node.id);
+/** Returns a short description of a node's state. */
+export function describeNode(node: Received<NodeView>, mesh: MeshState, clock: number): string {
+  const unseenMs = node.lastHeardMs === undefined ? undefined : clock - node.receivedAt + node.lastHeardMs;
+  const since = unseenMs === undefined ? "" : `, not seen for ${formatDuration(unseenMs)}`;
+  const service = node.service === "open" ? "" : ", accepts no new work";
+  const path = mesh.paths.get(node.id);
   const via = path && !(path.kind === "none" && node.scheduled) ? `, ${pathSummary(path)}` : "";
   switch (node.state) {
     case "Alive":
       if (node.self) return `this node${service}`;
-      return `alive${node.rttUs === undefined ? "" : `, ${roundTrip(node.rttUs)} away`}${via}${service}`;
+      return `alive${node.rttUs === undefined ? "" : `, ${formatRoundTrip(node.rttUs)} RTT`}${via}${service}`;
     case "Dark": {
       const until = node.darkUntilMs;
       return until
-        ? `out of reach as planned, back in ${span(until - picture.now(clock))}`
-        : "out of reach as planned";
+        ? `between contacts, next in ${formatDuration(until - mesh.now(clock))}`
+        : "between contacts";
     }
     case "Suspect":
-      return `did not answer just now${since}`;
+      return `suspected down${since}`;
     case "Overdue":
       return `overdue${since}`;
     case "Down":

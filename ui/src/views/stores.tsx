@@ -1,43 +1,44 @@
-import type { Picture } from "../picture";
-import { Mark } from "../shape";
+import { formatList } from "../format";
+import type { MeshState } from "../mesh-state";
+import { StatusIcon } from "../shape";
 import { groupShape, groupState, progress, usage, voterShape, voterState, worstFirst } from "../stores";
 import type { GroupView, VoterView } from "../types";
-import { listed } from "../words";
 
 /** Groups that the overview lists. */
-const SHOWN = 50;
+const SHOWN_MAX = 50;
 
-export function Stores({ picture }: { picture: Picture }) {
-  const groups = worstFirst([...picture.stores.values()]);
+export function Stores({ mesh }: { mesh: MeshState }) {
+  const groups = worstFirst([...mesh.stores.values()]);
   if (groups.length === 0) return null;
   return (
     <section>
       <h2>Stored data</h2>
       <ul class="rows">
-        {groups.slice(0, SHOWN).map((group) => (
+        {groups.slice(0, SHOWN_MAX).map((group) => (
           <li key={group.workload}>
             <a href={`#/stores/${group.workload}`} data-store={group.name} data-health={group.health}>
               <b>
-                <Mark shape={groupShape(group)} /> {group.name}
+                <StatusIcon shape={groupShape(group)} /> {group.name}
               </b>
               <span class="state">{groupState(group)}</span>
               <span class="amount">
                 {group.copies} of {group.wanted}
               </span>
               <small>
-                {group.deleted && "kept after deletion, "}on {listed(group.voters.map(({ name }) => name))}
+                {group.deleted && "kept after deletion, "}on{" "}
+                {formatList(group.voters.map(({ name }) => name))}
               </small>
             </a>
           </li>
         ))}
       </ul>
-      {groups.length > SHOWN && <p class="more">and {groups.length - SHOWN} more</p>}
+      {groups.length > SHOWN_MAX && <p class="more">and {groups.length - SHOWN_MAX} more</p>}
     </section>
   );
 }
 
-export function StorePage({ picture, name }: { picture: Picture; name: string }) {
-  const group = picture.stores.get(name);
+export function StorePage({ mesh, name }: { mesh: MeshState; name: string }) {
+  const group = mesh.stores.get(name);
   return (
     <article>
       <a class="back" href="#/">
@@ -50,8 +51,8 @@ export function StorePage({ picture, name }: { picture: Picture; name: string })
 }
 
 /** The data that a workload owns or uses. */
-export function DataOf({ picture, workload }: { picture: Picture; workload: string }) {
-  const all = [...picture.stores.values()];
+export function WorkloadData({ mesh, workload }: { mesh: MeshState; workload: string }) {
+  const all = [...mesh.stores.values()];
   const groups = all.filter((group) => group.workload === workload || group.users?.includes(workload));
   return (
     <>
@@ -76,7 +77,7 @@ function Group({ group }: { group: GroupView }) {
   return (
     <div data-shown-store={group.name}>
       <p class="detail">
-        {copies} of {wanted} copies: {groupState(group)}.{users && ` Used by ${listed(users)}.`}
+        {copies} of {wanted} copies: {groupState(group)}.{users && ` Used by ${formatList(users)}.`}
       </p>
       {change && (
         <div class="rollout">
@@ -88,7 +89,7 @@ function Group({ group }: { group: GroupView }) {
           <li key={voter.id}>
             <a href={`#/nodes/${voter.id}`}>
               <b>
-                <Mark shape={voterShape(voter)} /> {voter.name}
+                <StatusIcon shape={voterShape(voter)} /> {voter.name}
               </b>
               <span class="state">{voterState(voter)}</span>
               <span class="amount">{role(voter)}</span>

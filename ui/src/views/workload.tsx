@@ -1,20 +1,20 @@
 import { useEffect, useState } from "preact/hooks";
 import { get } from "../api";
-import { local } from "../paths";
-import type { Picture } from "../picture";
-import { instanceShape, Mark } from "../shape";
+import { formatAge, formatCount } from "../format";
+import type { MeshState } from "../mesh-state";
+import { localAddress } from "../paths";
+import { instanceShape, StatusIcon } from "../shape";
 import type { InstanceView, MeshEvent, RolloutView, Why } from "../types";
-import { ago, count } from "../words";
 import { Call } from "./change";
 import { Command } from "./command";
 import { Events } from "./events";
 import { Logs } from "./logs";
-import { DataOf } from "./stores";
+import { WorkloadData } from "./stores";
 
-export function WorkloadPage({ picture, name, clock }: { picture: Picture; name: string; clock: number }) {
-  const workload = picture.workloads.get(name);
-  const [asked, setAsked] = useState<number>();
-  const events = picture.events.filter((event: MeshEvent) => event.workload === name);
+export function WorkloadPage({ mesh, name, clock }: { mesh: MeshState; name: string; clock: number }) {
+  const workload = mesh.workloads.get(name);
+  const [expandedSlot, setExpandedSlot] = useState<number>();
+  const events = mesh.events.filter((event: MeshEvent) => event.workload === name);
   if (!workload || workload.deleted) {
     return (
       <article>
@@ -22,16 +22,16 @@ export function WorkloadPage({ picture, name, clock }: { picture: Picture; name:
           Overview
         </a>
         <h2>{name}</h2>
-        <p class="empty">{workload ? "This workload was deleted." : "No workload is called so."}</p>
-        <DataOf picture={picture} workload={name} />
-        {events.length > 0 && <Events picture={picture} events={events} everything clock={clock} />}
+        <p class="empty">{workload ? "This workload was deleted." : "No workload has this name."}</p>
+        <WorkloadData mesh={mesh} workload={name} />
+        {events.length > 0 && <Events mesh={mesh} events={events} showAll clock={clock} />}
       </article>
     );
   }
   const { running, replicas, version, namespace, application, generation, route, createdMs } = workload;
-  const instances = [...picture.instances.values()].filter((instance) => instance.workload === name);
-  const rollout = picture.rollouts.get(name);
-  const stopped = picture.stopped.get(name);
+  const instances = [...mesh.instances.values()].filter((instance) => instance.workload === name);
+  const rollout = mesh.rollouts.get(name);
+  const stopped = mesh.stopped.get(name);
   const host = route && (route.host ?? `${name}.mesh`);
   return (
     <article data-shown-workload={name}>
@@ -40,7 +40,7 @@ export function WorkloadPage({ picture, name, clock }: { picture: Picture; name:
       </a>
       <h2>{name}</h2>
       <p class="detail">
-        {running} of {count(replicas, "replica")} {running === 1 ? "runs" : "run"}.
+        {running} of {formatCount(replicas, "replica")} {running === 1 ? "runs" : "run"}.
       </p>
       {stopped && <p class="note">It is {stopped.reason}.</p>}
       {rollout && rollout.state !== "complete" && <Rollout rollout={rollout} replicas={replicas} />}
@@ -51,8 +51,8 @@ export function WorkloadPage({ picture, name, clock }: { picture: Picture; name:
             <Replica
               key={`${instance.slot} ${instance.node}`}
               instance={instance}
-              isAsked={asked === instance.slot}
-              ask={() => setAsked(asked === instance.slot ? undefined : instance.slot)}
+              isExpanded={expandedSlot === instance.slot}
+              toggle={() => setExpandedSlot(expandedSlot === instance.slot ? undefined : instance.slot)}
             />
           ))}
       </ul>
@@ -62,7 +62,7 @@ export function WorkloadPage({ picture, name, clock }: { picture: Picture; name:
           {version}, generation {generation}
         </dd>
         <dt>Deployed</dt>
-        <dd>{ago(picture.now(clock) - createdMs)}</dd>
+        <dd>{formatAge(mesh.now(clock) - createdMs)}</dd>
         {namespace !== "default" && (
           <>
             <dt>Namespace</dt>
@@ -77,7 +77,7 @@ export function WorkloadPage({ picture, name, clock }: { picture: Picture; name:
         )}
         {host && (
           <>
-            <dt>Answers at</dt>
+            <dt>Route</dt>
             <dd>
               {host}
               {route.path}
@@ -85,52 +85,52 @@ export function WorkloadPage({ picture, name, clock }: { picture: Picture; name:
           </>
         )}
       </dl>
-      {host && picture.status && (
+      {host && mesh.status && (
         <p>
-          To ask it:{" "}
-          <Command text={`curl -H 'Host: ${host}' ${local(picture.status.ports.http)}${route.path ?? ""}`} />
+          To send a request:{" "}
+          <Command
+            text={`curl -H 'Host: ${host}' ${localAddress(mesh.status.ports.http)}${route.path ?? ""}`}
+          />
         </p>
       )}
-      <DataOf picture={picture} workload={name} />
-      {picture.mayChange && <Call workload={name} />}
-      <Logs workload={name} picture={picture} />
-      <h3>What happened</h3>
-      <Events picture={picture} events={events} everything clock={clock} />
+      <WorkloadData mesh={mesh} workload={name} />
+      {mesh.mayChange && <Call workload={name} />}
+      <Logs workload={name} mesh={mesh} />
+      <h3>Events</h3>
+      <Events mesh={mesh} events={events} showAll clock={clock} />
     </article>
   );
 }
 
 function Rollout({ rollout, replicas }: { rollout: RolloutView; replicas: number }) {
   const { state, generation, previous, settled } = rollout;
-  const says = {
-    progressing: `Generation ${generation} takes the place of ${previous}: ${settled} of ${replicas} replicas have settled.`,
-    paused: `The change to generation ${generation} is paused: ${settled} of ${replicas} replicas have settled.`,
+  const label = {
+    progressing: `Generation ${generation} is replacing generation ${previous}: ${settled} of ${replicas} replicas have settled.`,
+    paused: `The rollout of generation ${generation} is paused: ${settled} of ${replicas} replicas have settled.`,
     complete: "",
-    "rolled-back": `Generation ${generation} did not come up: replicas run generation ${previous}.`,
+    "rolled-back": `Generation ${generation} failed to start: replicas run generation ${previous}.`,
   }[state];
   return (
     <div class="rollout">
-      <p>{says}</p>
-      {state !== "rolled-back" && (
-        <progress max={replicas} value={settled} aria-label="Replicas that settled" />
-      )}
+      <p>{label}</p>
+      {state !== "rolled-back" && <progress max={replicas} value={settled} aria-label="Settled replicas" />}
     </div>
   );
 }
 
 interface ReplicaProps {
   instance: InstanceView;
-  isAsked: boolean;
-  ask: () => void;
+  isExpanded: boolean;
+  toggle: () => void;
 }
 
-function Replica({ instance, isAsked, ask }: ReplicaProps) {
+function Replica({ instance, isExpanded, toggle }: ReplicaProps) {
   const { workload, slot, nodeName, phase, note } = instance;
   return (
     <li>
-      <button type="button" class="row" aria-expanded={isAsked} onClick={ask} data-slot={slot}>
+      <button type="button" class="row" aria-expanded={isExpanded} onClick={toggle} data-slot={slot}>
         <b>
-          <Mark shape={instanceShape(instance)} /> {workload}/{slot}
+          <StatusIcon shape={instanceShape(instance)} /> {workload}/{slot}
         </b>
         <span class="state">
           {phase.toLowerCase()}
@@ -139,22 +139,22 @@ function Replica({ instance, isAsked, ask }: ReplicaProps) {
         <span class="amount link">why</span>
       </button>
       {note && <p class="note">{note}</p>}
-      {isAsked && <Reasons workload={workload} slot={slot} />}
+      {isExpanded && <Reasons workload={workload} slot={slot} />}
     </li>
   );
 }
 
-/** Why a replica is where it is, or nowhere. */
+/** Explains why a replica was placed on its node, or is unplaced. */
 function Reasons({ workload, slot }: { workload: string; slot: number }) {
   const [why, setWhy] = useState<Why | string>();
   useEffect(() => {
-    const ending = new AbortController();
-    get<Why>(`/v1/workloads/${workload}/why?slot=${slot}`, ending.signal).then(setWhy, (error) =>
+    const controller = new AbortController();
+    get<Why>(`/v1/workloads/${workload}/why?slot=${slot}`, controller.signal).then(setWhy, (error) =>
       setWhy(String(error.message)),
     );
-    return () => ending.abort();
+    return () => controller.abort();
   }, [workload, slot]);
-  if (!why) return <p class="note">Asking…</p>;
+  if (!why) return <p class="note">Loading…</p>;
   if (typeof why === "string") return <p class="note">{why}</p>;
   return (
     <div class="why">

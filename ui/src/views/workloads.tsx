@@ -1,16 +1,16 @@
-import type { Picture } from "../picture";
-import { instanceShape, Mark } from "../shape";
+import { formatList } from "../format";
+import type { MeshState } from "../mesh-state";
+import { instanceShape, StatusIcon } from "../shape";
 import type { InstanceView, WorkloadView } from "../types";
-import { listed } from "../words";
 import { Command } from "./command";
 
-/** Replicas that are drawn one by one. */
+/** Maximum number of replica icons per workload. */
 const MARKS = 12;
 
-export function Workloads({ picture }: { picture: Picture; clock: number }) {
-  const workloads = [...picture.workloads.values()].filter((workload) => !workload.deleted);
+export function Workloads({ mesh }: { mesh: MeshState; clock: number }) {
+  const workloads = [...mesh.workloads.values()].filter((workload) => !workload.deleted);
   const instances = new Map<string, InstanceView[]>();
-  for (const instance of picture.instances.values()) {
+  for (const instance of mesh.instances.values()) {
     instances.set(instance.workload, [...(instances.get(instance.workload) ?? []), instance]);
   }
   return (
@@ -18,7 +18,7 @@ export function Workloads({ picture }: { picture: Picture; clock: number }) {
       <h2>Workloads</h2>
       {workloads.length === 0 && (
         <p class="empty">
-          Nothing is deployed. With a manifest:{" "}
+          Nothing is deployed. To deploy a manifest:{" "}
           <Command text="orbweave deploy -f examples/hello.yaml --wait" />
         </p>
       )}
@@ -29,7 +29,7 @@ export function Workloads({ picture }: { picture: Picture; clock: number }) {
             <Workload
               key={workload.name}
               workload={workload}
-              isStopped={picture.stopped.has(workload.name)}
+              isStopped={mesh.stopped.has(workload.name)}
               instances={instances.get(workload.name) ?? []}
             />
           ))}
@@ -56,11 +56,11 @@ function Workload({ workload, instances, isStopped }: Props) {
         <b>{name}</b>
         <span class="marks">
           {slots.slice(0, MARKS).map((instance) => (
-            <Mark key={`${instance.slot} ${instance.node}`} shape={instanceShape(instance)} />
+            <StatusIcon key={`${instance.slot} ${instance.node}`} shape={instanceShape(instance)} />
           ))}
         </span>
         <span class="amount">{isStopped ? "stopped" : `${running} of ${replicas}`}</span>
-        <small>{nodes.length > 0 ? `on ${listed(nodes)}` : "nowhere"}</small>
+        <small>{nodes.length > 0 ? `on ${formatList(nodes)}` : "not running"}</small>
       </a>
     </li>
   );

@@ -1,12 +1,12 @@
-// How amounts and moments are written: short, with their unit.
+// Formats quantities, durations and timestamps.
 
 const SECOND = 1_000;
 const MINUTE = 60 * SECOND;
 const HOUR = 60 * MINUTE;
 const DAY = 24 * HOUR;
 
-/** How long, in the one or two units that matter: `12 s`, `3 min`, `2 h 5 min`, `4 days`. */
-export function span(ms: number): string {
+/** Formats a duration in one or two units: `12 s`, `3 min`, `2 h 5 min`, `4 days`. */
+export function formatDuration(ms: number): string {
   const s = Math.max(0, ms);
   if (s < MINUTE) return `${Math.floor(s / SECOND)} s`;
   if (s < HOUR) return `${Math.floor(s / MINUTE)} min`;
@@ -18,27 +18,27 @@ export function span(ms: number): string {
   return `${Math.floor(s / DAY)} days`;
 }
 
-/** How long ago: `just now`, `12 s ago`. */
-export function ago(ms: number): string {
-  return ms < 2 * SECOND ? "just now" : `${span(ms)} ago`;
+/** Formats an age: `just now`, `12 s ago`. */
+export function formatAge(ms: number): string {
+  return ms < 2 * SECOND ? "just now" : `${formatDuration(ms)} ago`;
 }
 
-/** What is left until then, to the second below ten minutes: `4:07`. */
-export function countdown(ms: number): string {
+/** Formats a remaining time, to the second below ten minutes: `4:07`. */
+export function formatCountdown(ms: number): string {
   const s = Math.max(0, Math.round(ms / SECOND));
-  if (s >= 600) return span(ms);
+  if (s >= 600) return formatDuration(ms);
   return `${Math.floor(s / 60)}:${String(s % 60).padStart(2, "0")}`;
 }
 
-/** A round trip: `0.4 ms`, `42 ms`, `1.2 s`. */
-export function roundTrip(us: number): string {
+/** Formats a round-trip time: `0.4 ms`, `42 ms`, `1.2 s`. */
+export function formatRoundTrip(us: number): string {
   if (us < 10_000) return `${(us / 1_000).toFixed(1)} ms`;
   if (us < 1_000_000) return `${Math.round(us / 1_000)} ms`;
   return `${(us / 1_000_000).toFixed(1)} s`;
 }
 
-/** Bytes in the unit that fits: `64 MiB`, `1.5 GiB`. */
-export function bytes(count: number): string {
+/** Formats a size in binary units: `64 MiB`, `1.5 GiB`. */
+export function formatBytes(count: number): string {
   const units: [number, string][] = [
     [2 ** 40, "TiB"],
     [2 ** 30, "GiB"],
@@ -51,37 +51,37 @@ export function bytes(count: number): string {
   return `${amount < 10 ? Number(amount.toFixed(1)) : Math.round(amount)} ${fits[1]}`;
 }
 
-/** Processor time: `0.5 cores`. */
-export function cores(milli: number): string {
+/** Formats millicores: `0.5 cores`. */
+export function formatCores(milli: number): string {
   const amount = Number((milli / 1_000).toFixed(milli < 10_000 ? 1 : 0));
   return `${amount} ${amount === 1 ? "core" : "cores"}`;
 }
 
-/** `1 node`, `3 nodes`. */
-export function count(n: number, one: string, many = `${one}s`): string {
+/** Formats a count with its noun: `1 node`, `3 nodes`. */
+export function formatCount(n: number, one: string, many = `${one}s`): string {
   return `${n.toLocaleString("en")} ${n === 1 ? one : many}`;
 }
 
-/** The time of day in UTC, as everywhere in Orbweave: `14:03:22`. */
-export function timeOfDay(ms: number): string {
+/** Formats the time of day in UTC: `14:03:22`. */
+export function formatTimeOfDay(ms: number): string {
   return new Date(ms).toISOString().slice(11, 19);
 }
 
-/** A moment in UTC: `2026-11-21 02:45:07 UTC`. */
-export function moment(ms: number): string {
+/** Formats a timestamp in UTC: `2026-11-21 02:45:07 UTC`. */
+export function formatTimestamp(ms: number): string {
   return `${new Date(ms).toISOString().slice(0, 19).replace("T", " ")} UTC`;
 }
 
-/** Several things in a sentence: `a, b and c`; of many the first, and how many more. */
-export function listed(names: string[], most = 3): string {
-  const shown = names.length > most + 1 ? names.slice(0, most) : names;
+/** Formats a list as `a, b and c`, abbreviating a long one with `and N more`. */
+export function formatList(names: string[], limit = 3): string {
+  const shown = names.length > limit + 1 ? names.slice(0, limit) : names;
   const more = names.length - shown.length;
   const all = more > 0 ? [...shown, `${more} more`] : shown;
   const last = all.at(-1) ?? "";
   return all.length < 2 ? last : `${all.slice(0, -1).join(", ")} and ${last}`;
 }
 
-/** The beginning of an id, as the command line takes it. */
-export function short(id: string): string {
+/** Returns the id prefix that the command line accepts. */
+export function shortId(id: string): string {
   return id.slice(0, 10);
 }

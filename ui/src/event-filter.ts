@@ -1,10 +1,10 @@
-// Of all that nodes tell, what people want to hear.
+// Filters and groups events for display.
 
 import type { Shape } from "./shape";
 import type { MeshEvent } from "./types";
 
-/** Events that say how things are, by what they mean for it. The others are steps on the way. */
-const TOLD: Record<string, Shape> = {
+/** Status icons of the significant event kinds. Other kinds are intermediate steps. */
+const EVENT_SHAPES: Record<string, Shape> = {
   "node-ready": "well",
   "node-joined": "well",
   "member-up": "well",
@@ -39,34 +39,34 @@ const TOLD: Record<string, Shape> = {
   "message-dropped": "warning",
 };
 
-export interface Happening {
+export interface EventEntry {
   event: MeshEvent;
   shape: Shape;
-  /** How often the same happened in a row. */
+  /** Number of consecutive repetitions. */
   times: number;
 }
 
 function shapeOf({ kind, text }: MeshEvent): Shape | undefined {
-  // One that left in order is down, too, and nothing is wrong with that.
-  return kind === "member-down" && text.endsWith(" left") ? "away" : TOLD[kind];
+  // A graceful departure is also reported as `member-down`, but is not an error.
+  return kind === "member-down" && text.endsWith(" left") ? "away" : EVENT_SHAPES[kind];
 }
 
-/** Whether it changed how things are, and is no more than a step or a repair on the way. */
-export function isNews({ shape, event }: Happening): boolean {
-  // What is wrong with the node is told where it stays until it is mended.
+/** Returns whether the event is a state change, as opposed to an intermediate step or a repair. */
+export function isStateChange({ shape, event }: EventEntry): boolean {
+  // The problem list shows `trouble` events until they are fixed.
   return shape !== "busy" && shape !== "away" && event.kind !== "trouble";
 }
 
-/** The last that happened, newest first; what repeats is told once. */
-export function happened(events: MeshEvent[], everything: boolean, most: number): Happening[] {
-  const told: Happening[] = [];
-  for (let i = events.length - 1; i >= 0 && told.length < most; i--) {
+/** Returns the latest events, newest first, with consecutive repetitions merged. */
+export function recentEvents(events: MeshEvent[], showAll: boolean, limit: number): EventEntry[] {
+  const entries: EventEntry[] = [];
+  for (let i = events.length - 1; i >= 0 && entries.length < limit; i--) {
     const event = events[i];
     const shape = event && shapeOf(event);
-    if (!event || !(shape || everything)) continue;
-    const before = told.at(-1);
+    if (!event || !(shape || showAll)) continue;
+    const before = entries.at(-1);
     if (before && before.event.text === event.text && before.event.node === event.node) before.times += 1;
-    else told.push({ event, shape: shape ?? "away", times: 1 });
+    else entries.push({ event, shape: shape ?? "away", times: 1 });
   }
-  return told;
+  return entries;
 }

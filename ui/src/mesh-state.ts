@@ -1,4 +1,4 @@
-// The mesh as the node sees it, put together from the lines of its stream.
+// The node's view of the mesh, built from the lines of its live stream.
 
 import type {
   GroupView,
@@ -16,10 +16,10 @@ import type {
   ZoneView,
 } from "./types";
 
-/** Events that are kept. */
+/** Number of events to retain. */
 const EVENTS_MAX = 1_000;
 
-/** A line of `GET /v1/live`: a thing, or the time at which all things before it were so. */
+/** A line of `GET /v1/live`: an update, or a timestamp at which all preceding updates were current. */
 export interface Line {
   kind?: string;
   id?: string;
@@ -28,39 +28,39 @@ export interface Line {
   skipped?: number;
 }
 
-/** Something, and when this page was told, by the clock of this machine. */
-export type Told<T> = T & { toldAt: number };
+/** A value with the time at which it was received, by the browser's clock. */
+export type Received<T> = T & { receivedAt: number };
 
-export class Picture {
-  /** The time that it holds for, by the node's clock; 0 until it is complete. */
+export class MeshState {
+  /** Timestamp of this state, by the node's clock; 0 until the first snapshot is complete. */
   at = 0;
-  /** How far the node's clock is ahead of this machine's. */
-  ahead = 0;
-  status: Told<Status> | undefined;
+  /** Offset of the node's clock from the browser's, in milliseconds. */
+  clockOffsetMs = 0;
+  status: Received<Status> | undefined;
   network: NetworkView | undefined;
   mayChange = false;
   instancesLeftOut = 0;
   events: MeshEvent[] = [];
-  readonly nodes = new Map<string, Told<NodeView>>();
-  readonly zones = new Map<string, Told<ZoneView>>();
-  readonly workloads = new Map<string, Told<WorkloadView>>();
-  readonly instances = new Map<string, Told<InstanceView>>();
-  readonly rollouts = new Map<string, Told<RolloutView>>();
+  readonly nodes = new Map<string, Received<NodeView>>();
+  readonly zones = new Map<string, Received<ZoneView>>();
+  readonly workloads = new Map<string, Received<WorkloadView>>();
+  readonly instances = new Map<string, Received<InstanceView>>();
+  readonly rollouts = new Map<string, Received<RolloutView>>();
   /** Stored data, by the workload that owns it. */
-  readonly stores = new Map<string, Told<GroupView>>();
+  readonly stores = new Map<string, Received<GroupView>>();
   /** The workloads that a revocation stopped. */
-  readonly stopped = new Map<string, Told<{ reason: string }>>();
-  /** When other zones told of their nodes, by the node's clock. */
-  readonly beyond = new Map<string, Told<{ atMs: number }>>();
-  readonly links = new Map<string, Told<LinkView>>();
+  readonly stopped = new Map<string, Received<{ reason: string }>>();
+  /** Time of each remote zone's last node report, by the node's clock. */
+  readonly remoteZones = new Map<string, Received<{ atMs: number }>>();
+  readonly links = new Map<string, Received<LinkView>>();
   /** The paths of this node's links, by peer. */
-  readonly paths = new Map<string, Told<PathView>>();
+  readonly paths = new Map<string, Received<PathView>>();
 
-  /** Takes a line in. */
-  take(line: Line, now: number): void {
+  /** Applies one line of the stream. */
+  apply(line: Line, now: number): void {
     if (line.at !== undefined) {
       this.at = line.at;
-      this.ahead = line.at - now;
+      this.clockOffsetMs = line.at - now;
       return;
     }
     const { kind, id = "", value } = line;
@@ -69,7 +69,7 @@ export class Picture {
         this.add(value as MeshEvent);
         break;
       case "status":
-        this.status = { ...(value as Status), toldAt: now };
+        this.status = { ...(value as Status), receivedAt: now };
         break;
       case "network":
         this.network = value as NetworkView | undefined;
@@ -84,7 +84,7 @@ export class Picture {
         this.instancesLeftOut = (value as number | undefined) ?? 0;
         break;
       case "instance":
-        this.follow(id, value as InstanceView | undefined, now);
+        this.recordRemoteStart(id, value as InstanceView | undefined, now);
         set(this.instances, id, value, now);
         break;
       case "node":
@@ -106,54 +106,54 @@ export class Picture {
         set(this.stopped, id, value, now);
         break;
       case "beyond":
-        set(this.beyond, id, value, now);
+        set(this.remoteZones, id, value, now);
         break;
       case "link":
         set(this.links, id, value, now);
         break;
-      // A later version may tell of more.
+      // Ignore unknown kinds, which a newer node may send.
     }
   }
 
-  /** Goes on from what was known before the stream broke off: the node may have forgotten events. */
-  continue(before: Picture): void {
+  /** Merges the events received before a reconnect, which the node may have discarded. */
+  mergeEvents(before: MeshState): void {
     const key = (event: MeshEvent) => `${event.atMs} ${event.node} ${event.kind} ${event.text}`;
     const known = new Set(this.events.map(key));
     const others = before.events.filter((event) => !known.has(key(event)));
     this.events = [...others, ...this.events].sort((a, b) => a.atMs - b.atMs).slice(-EVENTS_MAX);
   }
 
-  /** The time now, by the node's clock. */
+  /** Converts browser time to node time. */
   now(clock: number): number {
-    return clock + this.ahead;
+    return clock + this.clockOffsetMs;
   }
 
   nodeName(id: string): string {
     return this.nodes.get(id)?.name ?? id.slice(0, 10);
   }
 
-  /** Whether a node takes part, be it out of reach as planned. */
-  isThere(id: string): boolean {
+  /** Returns whether a node is a member that is neither down nor departed. Dark nodes count. */
+  isActive(id: string): boolean {
     const state = this.nodes.get(id)?.state;
     return state !== undefined && state !== "Down" && state !== "Left";
   }
 
-  /** Passes that are open and those to come, in their order: those at both ends of which somebody lives. */
+  /** Returns the current and upcoming passes between active nodes, in order. */
   passes(sky: Sky): Pass[] {
     return sky.passes.filter(
-      ({ node, station }) => this.isThere(node) && (!station || this.isThere(station)),
+      ({ node, station }) => this.isActive(node) && (!station || this.isActive(station)),
     );
   }
 
-  /** Nodes by zone, that of the answering node first. */
-  byZone(): { zone: ZoneView; nodes: Told<NodeView>[] }[] {
+  /** Groups nodes by zone, the local zone first. */
+  byZone(): { zone: ZoneView; nodes: Received<NodeView>[] }[] {
     const zones = [...this.zones.values()].sort((a, b) => Number(b.own) - Number(a.own));
     const nodes = [...this.nodes.values()].filter((node) => node.state !== "Left");
     return zones.map((zone) => ({ zone, nodes: nodes.filter((node) => node.zone === zone.name) }));
   }
 
-  /** A text with the names of nodes that it calls by the beginning of their ids. */
-  named(text: string): string {
+  /** Replaces the short node ids in a text with node names. */
+  withNodeNames(text: string): string {
     return text.replace(/\b[0-9a-f]{10}\b/g, (id) => this.byShortId(id)?.name ?? id);
   }
 
@@ -167,18 +167,18 @@ export class Picture {
     if (this.events.length > 2 * EVENTS_MAX) this.events.splice(0, EVENTS_MAX);
   }
 
-  /** Nodes tell events of their own alone: that a replica runs elsewhere is seen by its claim. */
-  private follow(id: string, is: InstanceView | undefined, now: number): void {
+  /** Adds a `started` event when a remote replica starts running. Nodes report only their own events. */
+  private recordRemoteStart(id: string, instance: InstanceView | undefined, now: number): void {
     const before = this.instances.get(id)?.phase;
-    const isNew = is?.phase === "Running" && before !== "Running" && this.at > 0;
-    if (!isNew || !is.node || this.nodes.get(is.node)?.self) return;
-    const { workload, slot, node } = is;
-    const text = `${workload}/${slot} runs`;
+    const isNew = instance?.phase === "Running" && before !== "Running" && this.at > 0;
+    if (!isNew || !instance.node || this.nodes.get(instance.node)?.self) return;
+    const { workload, slot, node } = instance;
+    const text = `${workload}/${slot} is running`;
     this.add({ atMs: this.now(now), node, kind: "started", workload, slot, text });
   }
 }
 
-function set<T>(things: Map<string, Told<T>>, id: string, value: unknown, now: number): void {
-  if (value === undefined) things.delete(id);
-  else things.set(id, { ...(value as T), toldAt: now });
+function set<T>(entries: Map<string, Received<T>>, id: string, value: unknown, now: number): void {
+  if (value === undefined) entries.delete(id);
+  else entries.set(id, { ...(value as T), receivedAt: now });
 }

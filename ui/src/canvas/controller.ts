@@ -1,59 +1,59 @@
-// The canvas: when it is drawn, and how people turn it.
+// Controls the canvas: frame scheduling, and pointer and keyboard input.
 
-import { type LonLat, under } from "../sky";
+import { groundPoint, type LonLat } from "../sky";
 import { Backdrop, globe, map, type View, type World } from "./globe";
 import { graph } from "./graph";
-import { type Drawn, type Ink, inkOf, ripple } from "./paint";
-import type { Chosen, Scene } from "./scene";
+import { type DrawnNode, type Palette, readPalette, ripple } from "./paint";
+import type { MeshSelection, Scene } from "./scene";
 
-/** Between two pictures while something moves fast, and while nothing does. */
+/** Frame intervals during animation and when idle. */
 const FRAME_MS = 33;
-const STILL_MS = 1_000;
-/** A satellite moves by less than this from one picture to the next. */
+const IDLE_FRAME_MS = 1_000;
+/** Maximum movement of a satellite between frames. */
 const STEP_PX = 1;
-/** How long the globe turns until it shows what it should, and at first from how far. */
+/** Duration of an automatic rotation, and the angle of the initial one. */
 const TURN_MS = 1_800;
 const ENTRANCE_DEGREES = 75;
 const RIPPLE_MS = 1_600;
-/** From further away nobody meant to hit a node. */
-const REACH_PX = 24;
+/** Maximum distance from a node at which a click selects it. */
+const HIT_RADIUS_PX = 24;
 const ZOOM_MAX = 6;
 
-export class Stage {
+export class CanvasController {
   private scene: Scene | undefined;
-  private chosen: Chosen = { nodes: [], workload: undefined };
+  private selected: MeshSelection = { nodes: [], workload: undefined };
   private readonly backdrop = new Backdrop();
   private world: World | undefined;
   private view: View = { centre: [10, 25], zoom: 1 };
   private isAimed = false;
-  /** By how much the globe turns to its view, and since when. */
-  private way: LonLat = [0, 0];
+  /** Angle and start time of the current automatic rotation. */
+  private rotation: LonLat = [0, 0];
   private turnedAt = Number.NEGATIVE_INFINITY;
-  /** People turned it: then it turns no more by itself. */
-  private isHeld = false;
-  private faced: string | undefined;
-  private drawn: Drawn[] = [];
+  /** Whether the user has rotated the globe, which disables automatic rotation. */
+  private isUserRotated = false;
+  private focusedNode: string | undefined;
+  private drawn: DrawnNode[] = [];
   private ripples: { id: string; at: number }[] = [];
-  private ink: Ink;
+  private palette: Palette;
   private last = 0;
   private timer: number | undefined;
-  private readonly calm = matchMedia("(prefers-reduced-motion: reduce)");
+  private readonly reducedMotion = matchMedia("(prefers-reduced-motion: reduce)");
   private readonly observer = new ResizeObserver(() => this.draw());
-  private readonly ending = new AbortController();
+  private readonly controller = new AbortController();
 
-  /** `sceneNow` is asked for each picture, `choose` called when a node was hit. */
+  /** Calls `sceneNow` for each frame, and `choose` when a node is clicked. */
   constructor(
     private readonly canvas: HTMLCanvasElement,
     private readonly sceneNow: () => Scene,
     private readonly choose: (id: string) => void,
   ) {
-    this.ink = inkOf(canvas);
+    this.palette = readPalette(canvas);
     this.observer.observe(canvas);
-    const { signal } = this.ending;
+    const { signal } = this.controller;
     matchMedia("(prefers-color-scheme: dark)").addEventListener(
       "change",
       () => {
-        this.ink = inkOf(canvas);
+        this.palette = readPalette(canvas);
         this.draw();
       },
       { signal },
@@ -67,7 +67,7 @@ export class Stage {
 
   end(): void {
     this.observer.disconnect();
-    this.ending.abort();
+    this.controller.abort();
     clearTimeout(this.timer);
   }
 
@@ -76,61 +76,61 @@ export class Stage {
     this.draw();
   }
 
-  setChosen(chosen: Chosen): void {
-    this.chosen = chosen;
+  setSelection(selected: MeshSelection): void {
+    this.selected = selected;
     this.draw();
   }
 
-  /** Something happened at a node just now. */
-  stir(id: string): void {
-    if (!this.calm.matches) this.ripples.push({ id, at: performance.now() });
+  /** Starts a ripple animation at a node. */
+  showActivity(id: string): void {
+    if (!this.reducedMotion.matches) this.ripples.push({ id, at: performance.now() });
   }
 
-  /** Turns the globe to a node, or back to the stations. */
-  face(id: string | undefined): void {
-    this.faced = id;
-    this.isAimed = this.isHeld;
+  /** Rotates the globe to a node, or back to the ground stations. */
+  focusNode(id: string | undefined): void {
+    this.focusedNode = id;
+    this.isAimed = this.isUserRotated;
   }
 
   private tick(): void {
     this.timer = window.setTimeout(() => {
-      // A page that nobody sees gets no frames, and draws nothing.
+      // Browsers deliver no animation frames to a hidden page, so drawing pauses.
       requestAnimationFrame(() => {
-        if (this.ending.signal.aborted) return;
+        if (this.controller.signal.aborted) return;
         this.draw();
         this.tick();
       });
-    }, this.pause());
+    }, this.frameDelay());
   }
 
-  /** As long as nobody would see a difference. */
-  private pause(): number {
-    if (this.calm.matches) return STILL_MS;
-    if (this.ripples.length > 0 || this.turnLeft() > 0) return FRAME_MS;
+  /** Returns the longest frame delay that still looks smooth. */
+  private frameDelay(): number {
+    if (this.reducedMotion.matches) return IDLE_FRAME_MS;
+    if (this.ripples.length > 0 || this.rotationRemaining() > 0) return FRAME_MS;
     const { orbits = [], speed = 1 } = this.scene ?? {};
     const turn = Math.min(...orbits.map(({ periodMs }) => periodMs)) / speed;
     const step = (STEP_PX * turn) / (Math.PI * this.canvas.clientHeight * this.view.zoom);
-    return Math.max(FRAME_MS, Math.min(step, STILL_MS));
+    return Math.max(FRAME_MS, Math.min(step, IDLE_FRAME_MS));
   }
 
-  /** The part of the turn that is still to come. */
-  private turnLeft(): number {
+  /** Returns the remaining fraction of the current rotation. */
+  private rotationRemaining(): number {
     const done = (performance.now() - this.turnedAt) / TURN_MS;
-    return this.calm.matches ? 0 : Math.max(0, 1 - done) ** 3;
+    return this.reducedMotion.matches ? 0 : Math.max(0, 1 - done) ** 3;
   }
 
-  /** What is in the middle now. */
+  /** Returns the globe's current centre. */
   private centre(): LonLat {
-    const { view, way } = this;
-    const left = this.turnLeft();
-    return [view.centre[0] - way[0] * left, view.centre[1] - way[1] * left];
+    const { view, rotation } = this;
+    const left = this.rotationRemaining();
+    return [view.centre[0] - rotation[0] * left, view.centre[1] - rotation[1] * left];
   }
 
   private draw(): void {
     const { canvas } = this;
-    const pen = canvas.getContext("2d");
+    const ctx = canvas.getContext("2d");
     const [width, height] = [canvas.clientWidth, canvas.clientHeight];
-    if (!pen || width === 0 || height === 0) return;
+    if (!ctx || width === 0 || height === 0) return;
     const scale = Math.min(devicePixelRatio, 2);
     if (canvas.width !== Math.round(width * scale) || canvas.height !== Math.round(height * scale)) {
       canvas.width = Math.round(width * scale);
@@ -139,38 +139,39 @@ export class Stage {
     const scene = this.sceneNow();
     this.scene = scene;
     if (scene.mode === "globe" && !this.isAimed) this.aim(scene);
-    pen.setTransform(scale, 0, 0, scale, 0, 0);
-    pen.clearRect(0, 0, width, height);
+    ctx.setTransform(scale, 0, 0, scale, 0, 0);
+    ctx.clearRect(0, 0, width, height);
     const size: [number, number] = [width, height];
-    const { world, chosen, ink } = this;
+    const { world, selected, palette } = this;
     const view = { ...this.view, centre: this.centre() };
-    if (scene.mode === "globe") this.drawn = globe(pen, this.backdrop, size, view, scene, world, chosen, ink);
-    else if (scene.mode === "map") this.drawn = map(pen, size, scene, world, chosen, ink);
-    else this.drawn = graph(pen, size, scene, chosen, ink);
+    if (scene.mode === "globe")
+      this.drawn = globe(ctx, this.backdrop, size, view, scene, world, selected, palette);
+    else if (scene.mode === "map") this.drawn = map(ctx, size, scene, world, selected, palette);
+    else this.drawn = graph(ctx, size, scene, selected, palette);
     this.last = performance.now();
     this.ripples = this.ripples.filter(({ at }) => this.last - at < RIPPLE_MS);
     for (const { id, at } of this.ripples) {
-      const place = this.drawn.find(({ spot }) => spot.id === id);
-      if (place) ripple(pen, place.x, place.y, (this.last - at) / RIPPLE_MS, ink);
+      const position = this.drawn.find(({ marker }) => marker.id === id);
+      if (position) ripple(ctx, position.x, position.y, (this.last - at) / RIPPLE_MS, palette);
     }
   }
 
-  /** Turns the globe to what it should show, once it is known where that is. */
+  /** Starts rotating the globe to its target, once the target's position is available. */
   private aim(scene: Scene): void {
-    const placed = scene.spots.filter((spot) => spot.place);
+    const placed = scene.markers.filter((marker) => marker.position);
     const stations = placed.filter(({ isSatellite }) => !isSatellite);
-    const among = this.faced
-      ? placed.filter(({ id }) => id === this.faced)
+    const among = this.focusedNode
+      ? placed.filter(({ id }) => id === this.focusedNode)
       : stations.length > 0
         ? stations
         : placed;
     if (among.length === 0) return;
-    const sum = (k: 0 | 1 | 2) => among.reduce((total, { place }) => total + (place?.[k] ?? 0), 0);
-    const [longitude, latitude] = under([sum(0), sum(1), sum(2)]);
+    const sum = (k: 0 | 1 | 2) => among.reduce((total, { position }) => total + (position?.[k] ?? 0), 0);
+    const [longitude, latitude] = groundPoint([sum(0), sum(1), sum(2)]);
     const centre: LonLat = [longitude, Math.max(-35, Math.min(35, latitude))];
     const [fromLongitude, fromLatitude] = this.centre();
     const isFirst = this.turnedAt === Number.NEGATIVE_INFINITY;
-    this.way = isFirst
+    this.rotation = isFirst
       ? [ENTRANCE_DEGREES, 0]
       : [((longitude - fromLongitude + 540) % 360) - 180, centre[1] - fromLatitude];
     this.view = { ...this.view, centre };
@@ -182,7 +183,7 @@ export class Stage {
     const [longitude, latitude] = this.view.centre;
     const centre: LonLat = [longitude + dx, Math.max(-80, Math.min(80, latitude + dy))];
     this.view = { ...this.view, centre };
-    this.isHeld = true;
+    this.isUserRotated = true;
     this.draw();
   }
 
@@ -191,10 +192,10 @@ export class Stage {
     this.draw();
   }
 
-  private hit(event: PointerEvent): Drawn | undefined {
-    const distance = ({ x, y }: Drawn) => Math.hypot(x - event.offsetX, y - event.offsetY);
+  private hit(event: PointerEvent): DrawnNode | undefined {
+    const distance = ({ x, y }: DrawnNode) => Math.hypot(x - event.offsetX, y - event.offsetY);
     const nearest = [...this.drawn].sort((a, b) => distance(a) - distance(b))[0];
-    return nearest && distance(nearest) < REACH_PX ? nearest : undefined;
+    return nearest && distance(nearest) < HIT_RADIUS_PX ? nearest : undefined;
   }
 
   private hover(event: PointerEvent): void {
@@ -207,7 +208,7 @@ export class Stage {
     const { canvas } = this;
     const hit = this.hit(begin);
     let [x, y, moved] = [begin.clientX, begin.clientY, 0];
-    const ending = new AbortController();
+    const controller = new AbortController();
     canvas.setPointerCapture(begin.pointerId);
     const move = (event: PointerEvent) => {
       const degrees = 90 / (Math.min(canvas.clientWidth, canvas.clientHeight) / 2) / this.view.zoom;
@@ -218,17 +219,17 @@ export class Stage {
       [x, y] = [event.clientX, event.clientY];
     };
     const end = () => {
-      ending.abort();
-      if (hit && moved <= 4) this.choose(hit.spot.id);
+      controller.abort();
+      if (hit && moved <= 4) this.choose(hit.marker.id);
     };
-    canvas.addEventListener("pointermove", move, { signal: ending.signal });
-    canvas.addEventListener("pointerup", end, { signal: ending.signal });
-    // A finger that scrolls the page turns nothing.
-    canvas.addEventListener("pointercancel", () => ending.abort(), { signal: ending.signal });
+    canvas.addEventListener("pointermove", move, { signal: controller.signal });
+    canvas.addEventListener("pointerup", end, { signal: controller.signal });
+    // A touch that scrolls the page cancels the drag.
+    canvas.addEventListener("pointercancel", () => controller.abort(), { signal: controller.signal });
   }
 
   private wheel(event: WheelEvent): void {
-    // Without the key, the wheel is for the page.
+    // Without Ctrl, the wheel scrolls the page.
     if (!event.ctrlKey || this.scene?.mode !== "globe") return;
     event.preventDefault();
     this.zoom(Math.exp(-event.deltaY / 300));

@@ -1,4 +1,4 @@
-// A graph of zones: each is a disc of its nodes, and no two discs touch.
+// Lays out zones as non-overlapping discs of nodes.
 
 export interface Point {
   x: number;
@@ -12,29 +12,29 @@ export interface Disc extends Point {
 export interface Layout {
   zones: Map<string, Disc>;
   nodes: Map<string, Point>;
-  /** What a node may take without touching another. */
-  room: number;
+  /** Distance between neighbouring nodes, in pixels. */
+  spacing: number;
 }
 
-/** Between two nodes, and around each zone. */
-const ROOM = 1;
-/** Few nodes stand together, and not at the edges of a large picture. */
-const ROOM_PX_MAX = 190;
+/** Spacing between nodes and around zones, in layout units. */
+const SPACING = 1;
+/** Maximum spacing in pixels, which keeps a small mesh together on a large canvas. */
+const SPACING_PX_MAX = 190;
 
-/** Places zones of so many nodes into a box, always in the same way. */
+/** Lays out zones and their nodes in a box, deterministically. */
 export function layout(zones: { name: string; nodes: string[] }[], width: number, height: number): Layout {
   const discs = new Map<string, Disc>();
   const sorted = [...zones].sort((a, b) => b.nodes.length - a.nodes.length || a.name.localeCompare(b.name));
   for (const { name, nodes } of sorted) {
-    discs.set(name, place(radius(nodes.length), [...discs.values()], width / height));
+    discs.set(name, findFreeDisc(radius(nodes.length), [...discs.values()], width / height));
   }
   const all = [...discs.values()];
   const left = Math.min(...all.map((d) => d.x - d.r));
   const right = Math.max(...all.map((d) => d.x + d.r));
   const top = Math.min(...all.map((d) => d.y - d.r));
   const bottom = Math.max(...all.map((d) => d.y + d.r));
-  const scale = Math.min(width / (right - left), height / (bottom - top), ROOM_PX_MAX);
-  const result: Layout = { zones: new Map(), nodes: new Map(), room: scale * ROOM };
+  const scale = Math.min(width / (right - left), height / (bottom - top), SPACING_PX_MAX);
+  const result: Layout = { zones: new Map(), nodes: new Map(), spacing: scale * SPACING };
   for (const { name, nodes } of zones) {
     const disc = discs.get(name);
     if (!disc) continue;
@@ -49,29 +49,29 @@ export function layout(zones: { name: string; nodes: string[] }[], width: number
   return result;
 }
 
-/** Of a disc that holds so many nodes. */
+/** Returns the radius of a disc for the given number of nodes. */
 function radius(nodes: number): number {
   const last = inDisc(Math.max(0, nodes - 1), nodes);
-  return Math.hypot(last.x, last.y) + 0.75 * ROOM;
+  return Math.hypot(last.x, last.y) + 0.75 * SPACING;
 }
 
-/** Few stand on a ring; many as seeds in a sunflower. */
+/** Returns a node's offset in its disc: on a ring for up to 8 nodes, and otherwise on a sunflower spiral. */
 function inDisc(i: number, of: number): Point {
   if (of === 1) return { x: 0, y: 0 };
   const isRing = of <= 8;
   const angle = isRing ? (i / of) * 2 * Math.PI - Math.PI / 2 : i * Math.PI * (3 - Math.sqrt(5));
-  // So that neighbours are a room apart.
-  const ring = ROOM / (2 * Math.sin(Math.PI / Math.max(of, 2)));
-  const r = isRing ? Math.max(ring, 0.62) : 0.75 * ROOM * Math.sqrt(i + 0.5);
+  // The ring radius at which neighbours are `SPACING` apart.
+  const ring = SPACING / (2 * Math.sin(Math.PI / Math.max(of, 2)));
+  const r = isRing ? Math.max(ring, 0.62) : 0.75 * SPACING * Math.sqrt(i + 0.5);
   return { x: r * Math.cos(angle), y: r * Math.sin(angle) };
 }
 
-/** The free place nearest to the middle, in a box of these proportions. */
-function place(r: number, others: Disc[], proportions: number): Disc {
-  for (let away = 0; ; away += 0.25) {
+/** Returns the free position nearest to the centre, in a box of the given aspect ratio. */
+function findFreeDisc(r: number, others: Disc[], aspectRatio: number): Disc {
+  for (let distance = 0; ; distance += 0.25) {
     for (let turn = 0; turn < 24; turn++) {
       const angle = (turn / 24) * 2 * Math.PI;
-      const disc = { x: away * proportions * Math.cos(angle), y: away * Math.sin(angle), r };
+      const disc = { x: distance * aspectRatio * Math.cos(angle), y: distance * Math.sin(angle), r };
       const isFree = others.every(
         (other) => Math.hypot(disc.x - other.x, disc.y - other.y) >= r + other.r + 0.4,
       );

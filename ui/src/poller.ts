@@ -1,22 +1,22 @@
-// What the stream does not tell, asked for now and then while somebody looks.
+// Polls an endpoint that the live stream does not cover, while the page is visible.
 
 import { get } from "./api";
 
-export class Feed<T> {
+export class Poller<T> {
   value: T | undefined;
   private timer: ReturnType<typeof setTimeout> | undefined;
 
   constructor(
     private readonly path: string,
-    private readonly everyMs: number,
+    private readonly intervalMs: number,
     private readonly changed: () => void,
   ) {}
 
-  /** Asks now, and again after a while. */
-  async ask(): Promise<void> {
+  /** Fetches the value and schedules the next poll. */
+  async poll(): Promise<void> {
     clearTimeout(this.timer);
     if (!document.hidden) {
-      // What fails is asked again; that the node does not answer is told by the stream.
+      // Errors are retried at the next poll. The live stream reports an unresponsive node.
       const value = await get<T>(this.path).catch(() => undefined);
       if (value !== undefined) {
         this.value = value;
@@ -24,6 +24,6 @@ export class Feed<T> {
       }
     }
     clearTimeout(this.timer);
-    this.timer = setTimeout(() => void this.ask(), this.everyMs);
+    this.timer = setTimeout(() => void this.poll(), this.intervalMs);
   }
 }

@@ -1,16 +1,16 @@
-// What the demo has told, the latest first.
+// The demo's log, newest first.
 
-import { countdown } from "../words";
+import { formatCountdown } from "../format";
 import type { DemoState } from "./state";
 
-export function SoFar({ log }: { log: DemoState["log"] }) {
+export function Timeline({ log }: { log: DemoState["log"] }) {
   return (
     <section class="so-far">
-      <h2>So far</h2>
+      <h2>Timeline</h2>
       <ol>
         {[...log].reverse().map(({ atMs, text }) => (
           <li key={`${atMs} ${text}`}>
-            <time>{countdown(atMs)}</time> {text}
+            <time>{formatCountdown(atMs)}</time> {text}
           </li>
         ))}
       </ol>
