@@ -3,6 +3,7 @@
 //! that hears most others no more. `docs/PARTITIONS.md` tells what follows in each situation.
 
 use minicbor::{Decode, Encode};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ pub const CONTRACT_TIME_MAX: Duration = Duration::from_secs(30 * 24 * 3_600);
 
 /// A workload's own partition contract. The default is that of replicated work: who is held
 /// for dead is replaced at once, and nobody stops because it is cut off.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Encode, Decode, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Encode, Decode, Serialize, Deserialize, JsonSchema)]
 #[cbor(map)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Contract {
@@ -28,7 +29,7 @@ pub struct Contract {
 }
 
 /// When a holder that is away is replaced.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Encode, Decode, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Encode, Decode, Serialize, Deserialize, JsonSchema)]
 #[cbor(index_only)]
 #[serde(rename_all = "kebab-case")]
 pub enum Replace {

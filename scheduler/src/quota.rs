@@ -21,12 +21,13 @@
 
 use minicbor::{Decode, Encode};
 use orbweave_model::Resources;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
 /// An upper bound of each resource, over all replicas of a namespace; none where nothing is
 /// said.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Encode, Decode, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Encode, Decode, Serialize, Deserialize, JsonSchema)]
 #[cbor(map)]
 #[serde(rename_all = "camelCase")]
 pub struct Bounds {

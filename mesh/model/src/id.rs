@@ -3,6 +3,7 @@
 use crate::limit;
 use data_encoding::HEXLOWER_PERMISSIVE as HEX;
 use minicbor::{Decode, Encode};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::cmp::Ordering;
 use std::fmt;
@@ -39,8 +40,9 @@ fn shortened(text: &str) -> String {
 macro_rules! bytes_id {
     ($(#[$doc:meta])* $name:ident, $len:literal, $what:literal) => {
         $(#[$doc])*
-        #[derive(Clone, Copy, PartialEq, Eq, Hash, Encode, Decode)]
+        #[derive(Clone, Copy, PartialEq, Eq, Hash, Encode, Decode, JsonSchema)]
         #[cbor(transparent)]
+        #[schemars(with = "String", extend("pattern" = format!("^[0-9a-f]{{{}}}$", 2 * $len)))]
         pub struct $name(#[n(0)] #[cbor(with = "minicbor::bytes")] pub [u8; $len]);
 
         impl $name {
@@ -158,7 +160,7 @@ impl From<PublicKey> for NodeId {
 macro_rules! label_name {
     ($(#[$doc:meta])* $name:ident) => {
         $(#[$doc])*
-        #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Serialize)]
+        #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Serialize, JsonSchema)]
         #[cbor(transparent)]
         #[serde(transparent)]
         pub struct $name(#[n(0)] String);
@@ -237,7 +239,19 @@ impl Default for Namespace {
 
 /// One run of a component on this node: unique for the life of the node's store.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode, Serialize, Deserialize,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Encode,
+    Decode,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[cbor(transparent)]
 #[serde(transparent)]

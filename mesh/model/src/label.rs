@@ -3,6 +3,7 @@
 use crate::limit;
 use crate::word::Word;
 use minicbor::{Decode, Encode};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -58,7 +59,8 @@ impl FromStr for Label {
 
 /// The labels of a node, in order of their keys. There are few, and placers look one up for
 /// each node and condition: a list is searched faster than a tree.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, JsonSchema)]
+#[schemars(with = "BTreeMap<String, String>")]
 pub struct Labels(Box<[(Word, Word)]>);
 
 impl Labels {
@@ -153,7 +155,8 @@ impl<'b, C> Decode<'b, C> for Labels {
 }
 
 /// Conditions that all must hold: `tier=edge, zone in (north, south), !spot`.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, JsonSchema)]
+#[schemars(with = "String")]
 pub struct Selector {
     terms: Vec<Term>,
 }

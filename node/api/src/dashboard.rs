@@ -1,10 +1,11 @@
 //! The request and response of `POST /v1/dashboard`.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 
 /// Asks for the dashboard.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct DashboardRequest {
     /// Whether the page may also change something.
@@ -13,7 +14,7 @@ pub struct DashboardRequest {
 }
 
 /// Where the dashboard is: `http://ADDRESS/#token=TOKEN`, or once `http://ADDRESS/#code=CODE`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct DashboardResponse {

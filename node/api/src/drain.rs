@@ -1,9 +1,10 @@
 //! What stopping a node would put at risk: the response of `GET /v1/nodes/{id}/drain`.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Whether a drained node can be stopped.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct DrainView {
     /// The reasons not to stop it now. Empty if it can be stopped.
@@ -17,7 +18,7 @@ pub struct DrainView {
 }
 
 /// A reason not to stop a node.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Blocker {
     /// A description of the risk.
@@ -40,7 +41,7 @@ impl Blocker {
 }
 
 /// A node's current cordon record: the response of `GET /v1/nodes/{id}/cordon`.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct CordonView {
     /// Whether it is in service.

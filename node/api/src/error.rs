@@ -5,10 +5,11 @@ use axum::response::{IntoResponse, Response};
 use http::StatusCode;
 use orbweave_ingress::CallFailure;
 use orbweave_model::WorkloadName;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Why the API did not do what it was asked. Nothing was changed, unless it says so.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error, JsonSchema)]
 #[error("{error}")]
 pub struct ApiError {
     /// What kind: the HTTP status.

@@ -1,10 +1,11 @@
 //! A replica and its phase.
 
 use orbweave_model::{InstanceId, NodeId, WorkloadName};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// How far an instance is.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub enum Phase {
     /// The slot has no holder that this node knows.
     Unplaced,
@@ -27,7 +28,7 @@ pub enum Phase {
 }
 
 /// One slot of one workload and who holds it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct InstanceView {
     /// The workload.

@@ -1,10 +1,11 @@
 //! What the admin API says of jobs.
 
 use orbweave_model::{Hash, NodeId, PublicKey, WorkloadName};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// How a job is.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum JobState {
     /// Not all of its lots are over.
@@ -21,7 +22,7 @@ pub enum JobState {
 }
 
 /// A job, as most of its stewards agree.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct JobView {
     /// Its name.
@@ -61,7 +62,7 @@ pub struct JobView {
 }
 
 /// A lot that is over.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct LotView {
     /// Which.
@@ -90,7 +91,7 @@ impl LotView {
 }
 
 /// What a worker signed of a lot.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ReceiptView {
     /// The worker.

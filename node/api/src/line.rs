@@ -6,6 +6,7 @@ use bytes::Bytes;
 use futures::stream::{self, Stream, StreamExt};
 use http::header::CONTENT_TYPE;
 use orbweave_model::NodeId;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::convert::Infallible;
 use tokio::sync::broadcast::{self, error::RecvError};
@@ -13,7 +14,7 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 /// Stands in a stream for values that came faster than the reader took them.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Skipped {
     /// How many.
@@ -21,7 +22,7 @@ pub struct Skipped {
 }
 
 /// Stands in a stream for a node that could not be asked.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Missing {
     /// Which.

@@ -2,12 +2,13 @@
 
 use crate::types::LogLine;
 use data_encoding::BASE64;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// A [`LogLine`], and what it does not say. The bytes that the guest wrote are `raw` or `rawBase64`
 /// where there is one of these, and otherwise `text` with a line feed behind it, or without where the
 /// line `continues`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct LogEntry {

@@ -2,10 +2,11 @@
 
 use crate::explanation::NodeRef;
 use orbweave_model::WorkloadName;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// The topics that a workload may publish and subscribe to.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct TopicsView {
     /// Where it may publish.
@@ -17,7 +18,7 @@ pub struct TopicsView {
 }
 
 /// Messages that wait on the answering node for one workload.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct QueueView {
     /// Which gets them; none where the node knows of no subscriber, or of not all.
@@ -43,7 +44,7 @@ pub struct QueueView {
 }
 
 /// Where messages go.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub enum WayView {
     /// To an instance on the answering node.
     Here,

@@ -1,6 +1,7 @@
 //! A member of the mesh and its state.
 
 use orbweave_model::{Labels, NodeId, Resources};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 
@@ -8,7 +9,7 @@ use std::net::SocketAddr;
 pub const ZONE_DEFAULT: &str = "default";
 
 /// The state of a member.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub enum NodeState {
     /// Heard of in time.
     Alive,
@@ -25,7 +26,7 @@ pub enum NodeState {
 }
 
 /// A member, as the answering node sees it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct NodeView {
     /// The node.
@@ -75,7 +76,7 @@ pub struct NodeView {
 }
 
 /// Whether a node is a place for work.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Service {
     /// It is.

@@ -1,12 +1,13 @@
 //! `GET /v1/paths`: how a node is reached, and the path of each of its links.
 
 use orbweave_model::NodeId;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::net::SocketAddr;
 
 /// A node's addresses and the paths to its peers.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Paths {
     /// The node itself.
@@ -17,7 +18,7 @@ pub struct Paths {
 }
 
 /// How a node is reached.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct NetworkView {
     /// The addresses that it publishes, each `IP:PORT` or `NAME:PORT`.
@@ -44,7 +45,7 @@ pub struct NetworkView {
 }
 
 /// The kind of network address translation in front of a node.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Nat {
     /// Peers see the node's own address.
@@ -62,7 +63,7 @@ pub enum Nat {
 }
 
 /// The path to one peer.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct PeerPathView {
     /// The peer.
@@ -75,7 +76,7 @@ pub struct PeerPathView {
 }
 
 /// The path of a link, and why it is used.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct PathView {
     /// The kind of path.
@@ -102,7 +103,7 @@ pub struct PathView {
 }
 
 /// How packets reach a peer.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum PathKind {
     /// Over UDP.
@@ -119,7 +120,7 @@ pub enum PathKind {
 }
 
 /// Why a link uses its path.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum PathReason {
     /// UDP worked when the link was opened.

@@ -2,10 +2,11 @@
 
 use minicbor::{Decode, Encode};
 use orbweave_model::{PublicKey, WorkloadName};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// A secret.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct SecretView {
     /// Its name.
@@ -26,7 +27,7 @@ pub struct SecretView {
 
 /// The copies of a secret's value: an item of `GET /v1/secrets/copies`.
 #[doc(hidden)]
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct SecretCopies {
     /// The secret.

@@ -12,10 +12,11 @@
 //!
 //! Every request is idempotent. After a 503 it can be retried; a write may or may not have been applied.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// A key-value store or a container.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct StoreInfo {
     /// Its name in the manifest.
@@ -31,7 +32,7 @@ pub struct StoreInfo {
 }
 
 /// Keys in ascending order.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct KeyPage {
     /// The keys. A page before the last may be empty.
     pub keys: Vec<KeyInfo>,
@@ -40,7 +41,7 @@ pub struct KeyPage {
 }
 
 /// A key, or the name of an object.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct KeyInfo {
     /// The key.
     pub key: String,

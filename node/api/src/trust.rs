@@ -1,10 +1,11 @@
 //! The effects of revoking a key.
 
 use orbweave_model::PublicKey;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// The response of `GET /v1/keys/{key}`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct KeyReport {
     /// Whether the node knows no role, member or record of the key.
@@ -24,7 +25,7 @@ pub struct KeyReport {
 }
 
 /// The kind of a [`Dependent`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum DependentKind {
     /// A workload that is not deleted.
@@ -44,7 +45,7 @@ pub enum DependentKind {
 }
 
 /// A record that depends on a key.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Dependent {
     /// Its kind.

@@ -19,13 +19,14 @@ use orbweave_model::{
 };
 use orbweave_scheduler::contract::Contract;
 use orbweave_scheduler::quota::Bounds;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
 /// The node that answers, and how it sees its mesh.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Status {
     /// The node.
@@ -65,7 +66,7 @@ pub struct Status {
 
 /// A route that more than one workload names: they were deployed on two sides of a
 /// partition, or by nodes that had not heard of one another's.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RouteConflict {
     /// The host and the path.
@@ -81,7 +82,7 @@ impl From<orbweave_ingress::Conflict> for RouteConflict {
 }
 
 /// Members by state, the answering node among the alive.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct MemberCounts {
     /// Alive, those that are dark as planned among them.
@@ -93,7 +94,7 @@ pub struct MemberCounts {
 }
 
 /// Where a node listens.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Ports {
     /// HTTP ingress (TCP).
@@ -109,7 +110,7 @@ pub struct Ports {
 }
 
 /// What a node was told when it was started, or an earlier time.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct NodeSettings {
     /// Its zone.
@@ -137,7 +138,7 @@ pub struct NodeSettings {
 }
 
 /// A workload and how far it is.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct WorkloadView {
     /// Its name.
@@ -178,7 +179,7 @@ pub struct WorkloadView {
 }
 
 /// A namespace, and what its workloads have of what they may have.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct QuotaView {
     /// The namespace.
@@ -196,7 +197,7 @@ pub struct QuotaView {
 }
 
 /// Where requests for a workload come in.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RouteView {
     /// The host name.
@@ -212,7 +213,7 @@ pub struct RouteView {
 }
 
 /// All that a node can say about one workload.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Describe {
     /// What `get` says.
@@ -260,7 +261,7 @@ pub struct Describe {
 }
 
 /// The leases of exclusive work.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ExclusiveView {
     /// The nodes that lend: more than half must.
@@ -281,7 +282,7 @@ impl ExclusiveView {
 }
 
 /// The stores that the replicas of a workload share.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct StoresView {
     /// The nodes that keep them: more than half must answer.
@@ -298,7 +299,7 @@ pub struct StoresView {
 }
 
 /// What a release states.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ReleaseView {
     /// The name that it was signed for.
@@ -322,7 +323,7 @@ pub struct ReleaseView {
 }
 
 /// Why a node does or does not hold a replica.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Verdict {
     /// The slot, where it is about one.
@@ -340,7 +341,7 @@ pub struct Verdict {
 }
 
 /// Where a line came from.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum LogStream {
     /// The guest's standard output.
@@ -352,7 +353,7 @@ pub enum LogStream {
 }
 
 /// A line that a guest wrote.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct LogLine {
     /// When, in milliseconds since 1970.
@@ -370,7 +371,7 @@ pub struct LogLine {
 }
 
 /// Asks for a join ticket.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct TicketRequest {
     /// How many nodes may use it.
@@ -380,7 +381,7 @@ pub struct TicketRequest {
 }
 
 /// A join ticket, in its text form.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct TicketResponse {
     /// The ticket: whoever has it may join.
@@ -388,7 +389,7 @@ pub struct TicketResponse {
 }
 
 /// A component that was taken in.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct BlobResponse {
     /// Its BLAKE3 hash.
@@ -398,7 +399,7 @@ pub struct BlobResponse {
 }
 
 /// Calls an exported function, wherever a replica runs.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct CallRequest {
     /// The workload.
@@ -413,7 +414,7 @@ pub struct CallRequest {
 }
 
 /// What a call gave back.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct CallResponse {
     /// The result in WAVE; empty where the function has none.

@@ -2,11 +2,12 @@
 
 use minicbor::{Decode, Encode};
 use orbweave_model::WorkloadName;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// What a workload may use, as its manifest grants it.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct UsesView {
     /// What `wasi:config` answers.
@@ -33,7 +34,7 @@ pub struct UsesView {
 }
 
 /// A key-value store.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct StoreView {
     /// Its server; none for one in the memory of each node.
@@ -45,7 +46,7 @@ pub struct StoreView {
 }
 
 /// A container of objects: in the mesh, in a folder of the node, or in a bucket.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ContainerView {
     /// Of one that nodes of the mesh keep: the bytes that it may hold.
@@ -66,7 +67,7 @@ pub struct ContainerView {
 }
 
 /// A scratch folder, or files that came with the component.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct FileView {
     /// What a scratch folder may hold; none for files of the component, which are only read.
@@ -75,7 +76,7 @@ pub struct FileView {
 }
 
 /// How far the migration of a store is on one node that runs its workload.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct MigrationView {
     /// The node's name.
@@ -94,7 +95,7 @@ pub struct MigrationView {
 }
 
 /// The states of a migration, in their order.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize, JsonSchema)]
 pub enum MigrationState {
     /// The node is not alive.
     Down,
@@ -117,7 +118,7 @@ pub enum MigrationState {
 
 /// An external provider that fails on one node.
 #[doc(hidden)]
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 #[cbor(map)]
 pub struct OutageView {

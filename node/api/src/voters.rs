@@ -8,6 +8,7 @@ use orbweave_core::durability;
 use orbweave_core::exclusive::Change;
 use orbweave_model::uses::SharedName;
 use orbweave_model::{Namespace, NodeId, WorkloadName, wire};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -15,7 +16,7 @@ use std::fmt;
 pub const NEARLY_FULL_PERCENT: u64 = 90;
 
 /// The voters of one workload and their data, as the responding node sees them.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct GroupView {
     /// The workload, or the owner record of a shared store.
@@ -54,7 +55,7 @@ pub struct GroupView {
 }
 
 /// The id of a voter set. It is a string in JSON, because it needs 64 bits.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(into = "String", try_from = "String")]
 pub struct VoterSet(pub Change);
 
@@ -75,7 +76,7 @@ impl TryFrom<String> for VoterSet {
 }
 
 /// The kind of data that voters hold.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum GroupKind {
     /// A workload's key-value stores and containers.
@@ -87,7 +88,7 @@ pub enum GroupKind {
 }
 
 /// The health of a group, from best to worst.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Health {
     /// It has all copies.
@@ -112,7 +113,7 @@ impl fmt::Display for Health {
 }
 
 /// One voter.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct VoterView {
     /// The node.
@@ -148,7 +149,7 @@ impl VoterView {
 }
 
 /// The state of a voter.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum VoterState {
     /// It is alive and has all data.
@@ -162,7 +163,7 @@ pub enum VoterState {
 }
 
 /// A change of voters. It lasts until every live new voter has all data.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ChangeView {
     /// The previous voters.
@@ -181,7 +182,7 @@ impl ChangeView {
 }
 
 /// Why the voters stay as they are.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Obstacle {
     /// No other node can become a voter. Growing from one copy takes two.
@@ -216,7 +217,7 @@ impl fmt::Display for Obstacle {
 }
 
 /// The size of one store or container.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct UsageView {
     /// Its name in the manifest.

@@ -5,10 +5,11 @@ use crate::instance::InstanceView;
 use crate::node::NodeView;
 pub use crate::node::ZONE_DEFAULT;
 use crate::sky::Sky;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// A zone, as the answering node sees it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ZoneView {
     /// Its name.
@@ -61,7 +62,7 @@ impl ZoneContent {
 }
 
 /// The state of a zone.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub enum ZoneState {
     /// Its gateways are heard, and follow one leader.
     Alive,

@@ -31,6 +31,7 @@ mod messages;
 mod named_stores;
 mod network;
 mod objects;
+mod openapi;
 mod outages;
 mod port_mapping;
 mod reclaim;

@@ -25,7 +25,7 @@ use tokio_util::sync::CancellationToken;
 pub use orbweave_api::dashboard::{DashboardRequest, DashboardResponse};
 
 /// What `ui/build` makes: each file with its path and type, compressed with gzip, as every browser takes it.
-const ASSETS: [(&str, &str, &[u8]); 6] = [
+pub(super) const ASSETS: [(&str, &str, &[u8]); 6] = [
     ("/", "text/html; charset=utf-8", include_bytes!("../../../../ui/dist/index.html.gz")),
     ("/app.js", "text/javascript; charset=utf-8", include_bytes!("../../../../ui/dist/app.js.gz")),
     ("/app.css", "text/css; charset=utf-8", include_bytes!("../../../../ui/dist/app.css.gz")),
@@ -37,12 +37,14 @@ const ASSETS: [(&str, &str, &[u8]); 6] = [
 /// Asks for the token that a code is worth.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(super) struct CodeRequest {
     pub(super) code: String,
 }
 
 /// A token.
 #[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(super) struct TokenResponse {
     pub(super) token: String,
 }

@@ -1,6 +1,7 @@
 //! The server and the client against one another, over a real socket, without a node.
 
 mod dashboard;
+mod openapi;
 
 use crate::api::backend::{Elsewhere, Source};
 use crate::api::client::Item;

@@ -1,0 +1,252 @@
+//! The operations of the admin API, grouped as in `docs/CLI.md`.
+
+use super::Body::{Bytes, Gzip, Lines, Text};
+use super::Token::{self, Admin, Read};
+use super::{Operation, Parameter, schema};
+use crate::admin::dashboard::{ASSETS, CodeRequest, TokenResponse};
+use orbweave_api::backend::StopReasons;
+use orbweave_api::dashboard::{DashboardRequest, DashboardResponse};
+use orbweave_api::drain::{CordonView, DrainView};
+use orbweave_api::event::Event;
+use orbweave_api::finding::Finding;
+use orbweave_api::job::JobView;
+use orbweave_api::line::{Missing, Skipped};
+use orbweave_api::log::LogEntry;
+use orbweave_api::message::QueueView;
+use orbweave_api::paths::Paths;
+use orbweave_api::secret::{SecretCopies, SecretView};
+use orbweave_api::sky::{LinkView, Sky};
+use orbweave_api::store_data::{KeyPage, StoreInfo};
+use orbweave_api::trust::KeyReport;
+use orbweave_api::types::{
+    BlobResponse, CallRequest, CallResponse, Describe, InstanceView, NodeView, Plan, QuotaView, Status,
+    TicketRequest, TicketResponse, Why, WorkloadRollout, WorkloadView, ZoneView,
+};
+use orbweave_api::uses::{MigrationView, OutageView};
+use orbweave_api::voters::GroupView;
+use orbweave_model::{NodeId, PublicKey, WorkloadName};
+use schemars::{Schema, SchemaGenerator, json_schema};
+
+const WORKLOAD: Parameter = Parameter::new::<WorkloadName>("name", "The workload's name.");
+
+pub(super) fn all() -> impl Iterator<Item = Operation> {
+    [nodes(), workloads(), jobs(), stores(), store_data(), secrets(), monitoring(), dashboard()]
+        .into_iter()
+        .flatten()
+}
+
+fn get(path: &'static str, token: Token, summary: &'static str) -> Operation {
+    Operation::new("get", path, token, summary)
+}
+
+fn post(path: &'static str, token: Token, summary: &'static str) -> Operation {
+    Operation::new("post", path, token, summary)
+}
+
+fn nodes() -> Vec<Operation> {
+    let id = Parameter::new::<NodeId>("id", "The node's full id.");
+    vec![
+        get("/v1/status", Read, "Get this node's status").json::<Status>(),
+        get("/v1/doctor", Read, "Run the health checks").json::<Vec<Finding>>(),
+        get("/v1/paths", Read, "Get this node's addresses and its paths to peers").json::<Paths>(),
+        get("/v1/links", Read, "List round-trip times between nodes").json::<Vec<LinkView>>(),
+        get("/v1/sky", Read, "Get node locations, orbits and passes").json::<Sky>(),
+        get("/v1/zones", Read, "List the zones").json::<Vec<ZoneView>>(),
+        get("/v1/nodes", Read, "List the nodes of this zone").json::<Vec<NodeView>>(),
+        get("/v1/nodes/everywhere", Read, "List the nodes of all zones").json::<Vec<NodeView>>(),
+        get("/v1/nodes/{id}/cordon", Read, "Get a node's cordon state").with(&[id]).json::<CordonView>(),
+        get("/v1/nodes/{id}/drain", Read, "Get a node's drain progress").with(&[id]).json::<DrainView>(),
+        get("/v1/nodes/{id}/needed-by", Read, "List the workloads whose data is at risk without a node")
+            .with(&[id])
+            .json::<Vec<WorkloadName>>(),
+        post("/v1/tickets", Admin, "Create a join ticket")
+            .takes_json::<TicketRequest>()
+            .json::<TicketResponse>(),
+        post("/v1/shutdown", Admin, "Stop this node").status(202),
+    ]
+}
+
+fn workloads() -> Vec<Operation> {
+    let everywhere =
+        Parameter::new::<bool>("everywhere", "Also query other nodes for the `sinceMs` of their replicas.");
+    let slot = Parameter::new::<u32>("slot", "The slot. The default is 0.");
+    vec![
+        get("/v1/workloads", Read, "List all workloads, including deleted ones").json::<Vec<WorkloadView>>(),
+        get("/v1/workloads/{name}", Read, "Describe a workload; `env` is empty for the read token")
+            .with(&[WORKLOAD, everywhere])
+            .json::<Describe>(),
+        get("/v1/workloads/{name}/why", Read, "Explain a slot's placement")
+            .with(&[WORKLOAD, slot])
+            .json::<Why>(),
+        get("/v1/workloads/{name}/spec", Admin, "Get a workload's specification")
+            .with(&[WORKLOAD])
+            .returns(Bytes("The specification, in CBOR.")),
+        get("/v1/instances", Read, "List all replicas").with(&[everywhere]).json::<Vec<InstanceView>>(),
+        get("/v1/rollouts", Read, "List rolling updates").json::<Vec<WorkloadRollout>>(),
+        get("/v1/quotas", Read, "List the quota and usage of each namespace").json::<Vec<QuotaView>>(),
+        get("/v1/messages", Read, "List this node's message queues").json::<Vec<QueueView>>(),
+        post("/v1/plans/{name}", Admin, "Preview a deployment")
+            .with(&[WORKLOAD])
+            .takes(Bytes("A specification in CBOR, of up to 64 KiB."))
+            .plain_413()
+            .json::<Plan>(),
+        post("/v1/blobs", Admin, "Upload a component")
+            .takes(Bytes("A component of up to 256 MiB."))
+            .json::<BlobResponse>(),
+        post("/v1/records", Admin, "Submit a signed record")
+            .takes(Bytes("A signed record of up to 64 KiB."))
+            .plain_413()
+            .status(201),
+        post("/v1/calls", Admin, "Call an exported function")
+            .takes_json::<CallRequest>()
+            .json::<CallResponse>(),
+    ]
+}
+
+fn jobs() -> Vec<Operation> {
+    let job = Parameter::new::<WorkloadName>("name", "The job's name.");
+    let lot = Parameter::new::<u32>("lot", "The number of the batch.");
+    vec![
+        get("/v1/jobs", Read, "List all jobs").json::<Vec<JobView>>(),
+        get("/v1/jobs/{name}", Read, "Describe a job").with(&[job]).json::<JobView>(),
+        get("/v1/jobs/{name}/ticket", Admin, "Get a job's ticket")
+            .with(&[job])
+            .returns(Bytes("The signed ticket.")),
+        get("/v1/jobs/{name}/outputs/{lot}", Admin, "Get the output of a batch")
+            .with(&[job, lot])
+            .returns(Bytes("CBOR: `{0: [{0: status, 1: failure, 2: stdout, 3: stderr, 4: runs}, …]}`.")),
+    ]
+}
+
+fn stores() -> Vec<Operation> {
+    let owner = Parameter::new::<String>("name", "A workload's name, or `shared:NAME`.");
+    let across_zones =
+        Parameter::new::<bool>("acrossZones", "If given, choose initial voters, in different zones if true.");
+    vec![
+        get("/v1/stores", Read, "List the voters and health of all stored data").json::<Vec<GroupView>>(),
+        get("/v1/stores/{name}", Read, "Get the voters and health of one workload's or shared store's data")
+            .with(&[owner])
+            .json::<GroupView>(),
+        get("/v1/workloads/{name}/store-voters", Read, "List the voters that a deployment should name")
+            .with(&[WORKLOAD, across_zones])
+            .json::<Vec<NodeId>>(),
+        get("/v1/workloads/{name}/migration", Read, "Get the progress of a provider swap on each node")
+            .with(&[WORKLOAD])
+            .json::<Vec<MigrationView>>(),
+        get("/v1/workloads/{name}/outages", Read, "List a workload's failing external providers")
+            .with(&[WORKLOAD])
+            .json::<Vec<OutageView>>(),
+    ]
+}
+
+fn store_data() -> Vec<Operation> {
+    let owner = Parameter::new::<WorkloadName>("workload", "The `workload` field from `/v1/stores`.");
+    let store = Parameter::new::<String>("store", "The store's name in the manifest.").required();
+    let container = Parameter::new::<bool>("container", "True selects a container of objects.");
+    let key = Parameter::new::<String>("key", "The key, or the object's name.").required();
+    let after = Parameter::new::<String>("after", "The `next` of the previous page.");
+    let page = "CBOR: `{0: [[key, value], …], 1: next}`.";
+    vec![
+        get("/v1/store-data/{workload}", Admin, "List a workload's stores and containers")
+            .with(&[owner])
+            .json::<Vec<StoreInfo>>(),
+        get("/v1/store-data/{workload}/keys", Admin, "List a page of keys")
+            .with(&[owner, store, container, after])
+            .json::<KeyPage>(),
+        get("/v1/store-data/{workload}/value", Admin, "Read a value or an object")
+            .with(&[owner, store, container, key])
+            .returns(Bytes("The stored bytes. The response has no `Content-Type` header.")),
+        get("/v1/store-data/{workload}/entries", Admin, "Read a page of a key-value store")
+            .with(&[owner, store, after])
+            .returns(Bytes(page)),
+        post("/v1/store-data/{workload}/entries", Admin, "Write a page of up to 4 MiB to a key-value store")
+            .with(&[owner, store])
+            .takes(Bytes(page)),
+        post("/v1/store-data/{workload}/object", Admin, "Write an object")
+            .with(&[owner, store, container.required(), key])
+            .takes(Bytes("The object's contents.")),
+        post("/v1/store-data/{workload}/deletions", Admin, "Delete a list of keys of up to 4 MiB")
+            .with(&[owner, store, container])
+            .takes_json::<Vec<String>>()
+            .json::<()>(),
+    ]
+}
+
+fn secrets() -> Vec<Operation> {
+    vec![
+        get("/v1/secrets", Read, "List all secrets, without their values").json::<Vec<SecretView>>(),
+        post("/v1/secrets", Admin, "Set a secret")
+            .takes(Bytes("Up to 64 KiB of CBOR: `{0: signed record, 1: salt and value}`."))
+            .plain_413()
+            .status(201),
+        get("/v1/secrets/copies", Read, "Count the copies of each secret").json::<Vec<SecretCopies>>(),
+        get("/v1/keys/{key}", Read, "Get the effects of revoking a key")
+            .with(&[Parameter::new::<PublicKey>("key", "The public key.")])
+            .json::<KeyReport>(),
+        get("/v1/stopped", Read, "Map each workload stopped by a revocation to the reason")
+            .json::<StopReasons>(),
+    ]
+}
+
+fn monitoring() -> Vec<Operation> {
+    let filters = [
+        Parameter::new::<WorkloadName>("workload", "Include only this workload."),
+        Parameter::new::<bool>("follow", "Keep the stream open for new entries."),
+        Parameter::new::<bool>("everywhere", "Include other nodes. Requires `workload`."),
+        Parameter::new::<usize>("last", "The limit of past entries, for this node and for the others."),
+        Parameter::new::<bool>("mark", "Send `{\"skipped\": 0}` before the first new entry."),
+    ];
+    vec![
+        get("/v1/logs", Read, "Stream log lines").with(&filters).returns(Lines(vec![
+            schema::<LogEntry>,
+            schema::<Skipped>,
+            schema::<Missing>,
+        ])),
+        get("/v1/events", Read, "Stream events").with(&filters).returns(Lines(vec![
+            schema::<Event>,
+            schema::<Skipped>,
+            schema::<Missing>,
+        ])),
+        get("/v1/live", Read, "Stream changes of the mesh's state").returns(Lines(vec![
+            live_change,
+            live_refresh,
+            schema::<Skipped>,
+        ])),
+        get("/metrics", Read, "Get Prometheus metrics")
+            .returns(Text(&["text/plain", "application/openmetrics-text"])),
+    ]
+}
+
+fn dashboard() -> Vec<Operation> {
+    let mut operations = vec![
+        post("/v1/dashboard", Admin, "Open the TCP port, and get a token and a one-time code")
+            .takes_json::<DashboardRequest>()
+            .json::<DashboardResponse>(),
+        post("/v1/dashboard/token", Token::None, "Exchange a one-time code for its token")
+            .takes_json::<CodeRequest>()
+            .json::<TokenResponse>(),
+    ];
+    operations.extend(ASSETS.map(|(path, media_type, _)| {
+        get(path, Token::None, "Get a static file of the dashboard").returns(Gzip(media_type))
+    }));
+    operations
+}
+
+/// The lines of `/v1/live` have no Rust types.
+fn live_change(_: &mut SchemaGenerator) -> Schema {
+    json_schema!({
+        "type": "object",
+        "description": "A changed item. `value` is absent if the item was removed, and events have no `id`.",
+        "properties": { "kind": { "type": "string" }, "id": { "type": "string" }, "value": {} },
+        "required": ["kind"],
+    })
+}
+
+fn live_refresh(_: &mut SchemaGenerator) -> Schema {
+    json_schema!({
+        "type": "object",
+        "description": "The end of a refresh, with its time in milliseconds since 1970.",
+        "properties": { "at": { "type": "integer" } },
+        "required": ["at"],
+    })
+}
